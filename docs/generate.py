@@ -16,6 +16,7 @@ from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES
 from gossip.near_limit import Limit
 from gossip.node import Node
 from gossip.settings import SETTINGS, TOPICS, load_settings
@@ -107,6 +108,8 @@ def _when_atomic(name: bytes) -> str:
         return "always"
     if effect >= INCREMENT:
         return "if writes wait"
+    if name == b"MSET":  # the executor decides this, by the number of keys
+        return f"with 2 to {MAX_SHORT_WRITES} keys, if writes wait"
     options = [word for word in _OPTIONS.get(name, "").split() if spec.effect([*args, word.encode()]) >= INCREMENT]
     return f"with {_as_code(options)}, if writes wait" if options else "no"
 

@@ -29,7 +29,7 @@ _OTHER_NAMES = {
 """The setting for each variable that people know from other servers, or would expect."""
 
 _NOT_MEANT_AS_SETTING = re.compile(
-    r"\w+_SERVICE_(HOST|PORT(_\w+)?)|\w+_PORT_[0-9]+_(TCP|UDP|SCTP)(_\w+)?|MY_POD_(NAMESPACE|IPS|UID|LABELS|SERVICE_\w+)"
+    r"\w+_SERVICE_(HOST|PORT(_\w+)?)|\w+_PORT_[0-9]+_(TCP|UDP|SCTP)(_\w+)?|MY_POD_(IPS|UID)"
 )
 """Matches the variables that Kubernetes sets for each Service, and those that manifests fill from the downward API."""
 
@@ -79,6 +79,8 @@ def _setting_meant_by(variable: str) -> str | None:
         return known
     if misspelled := most_similar(name, _NAMES, cutoff=0.88):
         return misspelled
+    if name.startswith("MY_POD_"):  # manifests have many such variables
+        return None
     words = name.split("_")[:2]
     related = [setting for setting in _NAMES if len(words) == 2 and setting.split("_")[:2] == words]
     return max(related, key=lambda setting: len({*setting.split("_")} & {*name.split("_")}), default=None)

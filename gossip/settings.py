@@ -464,7 +464,18 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         default = f"; default: {setting.default}" if setting.default else ""
         text = f"{setting.description} ({setting.type.summary}{default})"
         unit = setting.type.unit.upper().replace(" ", "_")
-        group.add_argument(setting.flag, metavar=unit, help=text.replace("%", "%%"))
+        action = _AddToList if setting.type is _PEERS else "store"
+        group.add_argument(setting.flag, action=action, metavar=unit, help=text.replace("%", "%%"))
+
+
+class _AddToList(argparse.Action):
+    """Joins the values of a repeated flag with commas, instead of keeping only the last one."""
+
+    def __call__(
+        self, parser: object, namespace: argparse.Namespace, values: object, option_string: object = None
+    ) -> None:
+        earlier = getattr(namespace, self.dest)
+        setattr(namespace, self.dest, f"{earlier},{values}" if earlier and values else values)
 
 
 def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -> Settings:

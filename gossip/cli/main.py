@@ -69,6 +69,10 @@ _IMPORT_STATUSES = (
     "Redis won't tell enough"
 )
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
+_IMPORT_ADVICE = {
+    "--dry-run": "to import nothing, write --check",
+    **dict.fromkeys(("--prefix", "--match", "--pattern"), "import has no filter, but the URL can name one database"),
+}
 _MAX_DEMO_NODES = 50
 """Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
 
@@ -136,7 +140,7 @@ def _advise(args: Namespace, typed: str) -> str:
         return ""
     if args.check and typed.startswith(("--max-", "--eviction-")):
         return f"the check reads settings from the environment, so set {typed[2:].upper().replace('-', '_')}"
-    return _ONE_SOURCE
+    return _IMPORT_ADVICE.get(typed, _ONE_SOURCE)
 
 
 class _Parser(argparse.ArgumentParser):

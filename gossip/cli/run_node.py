@@ -132,7 +132,7 @@ class _Parser(argparse.ArgumentParser):
             # Report a password flag without its value: the error for unknown arguments would log the password.
             if match := _PASSWORD_FLAG.match(argument):
                 raise SettingError(f"{match[0]} is not a setting; {USE_TOKEN_FILE}")
-        if unknown and (command := _first_command(argv)):
+        if unknown and (command := _first_command(unknown)):
             raise SettingError(f"the command comes first: {self.prog} {command} ...; see {self.prog} {command} --help")
         if unknown:
             meant = ["import --check"] if unknown[0] == "--check" else _flags_meant_by(unknown[0])
@@ -149,11 +149,11 @@ class _Parser(argparse.ArgumentParser):
         return f"{_ABOUT}\n{usage}\n\ncommands (each has its own --help):\n{commands}\n{settings}"
 
 
-def _first_command(argv: Sequence[str]) -> str | None:
+def _first_command(arguments: Sequence[str]) -> str | None:
     """Returns the first argument that is the name of a command, such as `get`; None if there is none."""
     from gossip.cli.main import COMMANDS
 
-    return next((argument for argument in argv if argument in COMMANDS), None)
+    return next((argument for argument in arguments if argument in COMMANDS), None)
 
 
 def _flags_meant_by(argument: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 _LIKE_URL = re.compile(
     r"://|@|password=|[?&,;]\w+=|^\W*(?:redis|valkey)s?(?::|//)|^[\w.-]+:[0-9]+(?:/[0-9]*)?$",
@@ -10,6 +10,8 @@ _LIKE_URL = re.compile(
 )
 _HARMLESS = re.compile(r"(?:\w+://)?[\w.-]+:[0-9]+[/\w.-]*|https?://[^@?]*|(?!redis|valkey)[a-z]+://[/\w.-]*")
 """Matches an address that has no password."""
+_SECRET_FLAG = re.compile(r"--[\w-]*(secret|token|password)", re.IGNORECASE)
+"""Matches a guessed flag whose value is a secret. Our own flags take the path of a file."""
 
 
 def names_server(argument: str) -> bool:
@@ -17,8 +19,11 @@ def names_server(argument: str) -> bool:
     return bool(_LIKE_URL.search(argument)) and not os.path.lexists(argument)
 
 
-def without_passwords(message: str, arguments: Iterable[str]) -> str:
+def without_passwords(message: str, arguments: Sequence[str]) -> str:
     """Returns an error message in which each of the command line's arguments that may have a password is hidden."""
+    for flag, following in zip(arguments, [*arguments[1:], ""], strict=False):
+        if _SECRET_FLAG.fullmatch(name := flag.partition("=")[0]):
+            message = message.replace(flag if "=" in flag else f"{flag} {following}", f"{name} ...")
     for argument in sorted(arguments, key=len, reverse=True):
         value = argument.partition("=")[2] if argument.startswith("-") else argument
         if names_server(value) and not _HARMLESS.fullmatch(value):

@@ -170,9 +170,9 @@ class Import:
         status = DONE
         if self._keys_before and self._imported and not self._skips_existing:
             warn(
-                f"the map had {count_keys(self._keys_before)} before, and those that the source lacks have stayed. "
-                "After an earlier import, these are the sessions that have ended since: see "
-                "docs/moving-from-redis.md#copy-the-keys-and-switch"
+                f"the map had {count_keys(self._keys_before)} before, and an import deletes none: after a rehearsal, "
+                "sessions that have ended at the source are still valid. It also replaces newer values, unless you "
+                "give --skip-existing. See docs/moving-from-redis.md#copy-the-keys-and-switch"
             )
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"

@@ -14,7 +14,7 @@ from tests.support.resp import connected
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RunningNode]]:
-    """Three nodes with a peer secret, as the README installs them."""
+    """Three nodes with a peer secret, as the manual installs them."""
     secret = tmp_path_factory.mktemp("secret") / "secret"
     secret.write_text("the secret of the smoke tests\n")
     with cluster([[f"--peer-secret-file={secret}", "--redis-port=0", "--memcached-port=0"]] * 3) as nodes:

@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -65,5 +66,5 @@ def redis_server() -> Iterator[int]:
     """Runs a Redis server without persistence, and yields its loopback port."""
     (port,) = free_ports(1)
     options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
-    with server_process([program("redis-server"), *options], port):
+    with TemporaryDirectory() as folder, server_process([program("redis-server"), *options, "--dir", folder], port):
         yield port

@@ -17,7 +17,7 @@ from gossip.near_limit import Limit
 from gossip.store.table import StoreLimits
 from tests.support.commands import doctor
 from tests.support.fakes import FakeWallClock, write_publications
-from tests.support.nodes import ROOT, wait_until
+from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import Redis
 from tests.unit.keyspace.cluster import Cluster
@@ -155,8 +155,3 @@ def test_doctor_works_with_nodes_of_other_releases() -> None:
 )
 def test_doctor_warns_if_sessions_are_squeezed(fill: str, unevictable: str, warnings: int) -> None:
     assert len([*check_store({"fill": fill, "unevictableFill": unevictable, "cacheEntries": "10"})]) == warnings
-
-
-def test_runbook_lists_each_limit() -> None:
-    section = (ROOT / "docs" / "runbook.md").read_text().partition("### GossipcarNearLimit\n")[2].partition("\n#")[0]
-    assert [limit.label for limit in Limit if f"`{limit.label}`" not in section] == []

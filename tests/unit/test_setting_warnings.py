@@ -37,7 +37,9 @@ def test_guessed_name_is_reported_without_its_value(variable, setting):
 
 def test_variables_of_kubernetes_and_of_other_programs_are_not_reported():
     names = "MY_POD_NAMESPACE MY_POD_IPS MY_SERVICE_NAME SERVICE NAMESPACE POD_NAME HOST HOSTNAME PORT REDIS_URL"
-    environ = dict.fromkeys([*names.split(), "GOSSIPCAR_URL", "GOSSIPCAR_TOKEN_FILE", "PYTHON_VERSION"], "1")
+    environ = dict.fromkeys(
+        [*names.split(), "GOSSIPCAR_URL", "GOSSIPCAR_TOKEN_FILE", "PYTHON_VERSION", "MY_POD_HOST_IP"], "1"
+    )
     words = {"_".join(setting.name.split("_")[:count]) for setting in SETTINGS for count in (1, 2)}
     for service in (*words, *(f"GOSSIPCAR_{word}" for word in words), "GOSSIPCAR", "GOSSIP"):
         environ |= dict.fromkeys((f"{service}_PORT", f"{service}_PORT_80_TCP"), "tcp://10.0.0.1:80")

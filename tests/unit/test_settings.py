@@ -1,5 +1,6 @@
 """Settings: the allowed values, the error messages, and the precedence of flags, environment and defaults."""
 
+import argparse
 import socket
 from dataclasses import replace
 from typing import Any
@@ -7,7 +8,7 @@ from typing import Any
 import pytest
 
 from gossip.address import Address
-from gossip.settings import SETTINGS, SettingError, load_settings
+from gossip.settings import SETTINGS, SettingError, add_flags, load_settings
 
 MIB, GIB = 2**20, 2**30
 
@@ -346,3 +347,10 @@ def test_scripts_are_off_on_an_open_port_without_a_token(
 ) -> None:
     monkeypatch.setattr("gossip.settings.find_spec", lambda _: True)  # as if lupa were installed
     assert load_settings({}, environ).scripts_refusal.partition(";")[0] == refusal
+
+
+def test_repeated_flag_for_peers_adds_to_the_list() -> None:
+    parser = argparse.ArgumentParser()
+    add_flags(parser)
+    flags = vars(parser.parse_args(["--peers", "a:1", "--peers=b:2,c:3"]))
+    assert load_settings(flags, {}).peers == (Address("a", 1), Address("b", 2), Address("c", 3))

@@ -33,7 +33,7 @@ metadata:
   name: {{ include "gossipcar.serviceName" . }}
 spec:
   maxUnavailable: 1
-  {{- /* A crashing application must not block drains. Its pods are then evicted together, so the last one must wait. */}}
+  {{- /* This policy lets a drain evict all crashing pods at once, which keeps the map only with WAIT_FOR_SUCCESSOR. */}}
   {{- $waits := (.Values.gossipcar.env | default dict).WAIT_FOR_SUCCESSOR | toString | lower }}
   {{- if has $waits (list "on" "true" "yes" "enabled" "1") }}
   unhealthyPodEvictionPolicy: AlwaysAllow

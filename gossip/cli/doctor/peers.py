@@ -224,10 +224,7 @@ class PeerCheck:
                 f"PEER_TLS_CA) ({fault})"
             )
         if isinstance(fault, (PeerRefused, MalformedMessage)):
-            return (
-                "the program that listens there is no node's PEER_PORT, which PEERS must name, or the node is too busy "
-                f"({fault})"
-            )
+            return f"this is not the PEER_PORT of a node, or the node is too busy ({fault})"
         if not self._settings.peer_tls_cert and _speaks_tls(address):
             return (
                 "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all "

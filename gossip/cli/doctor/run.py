@@ -47,7 +47,7 @@ def run_doctor(flags: Mapping[str, str | None]) -> int:
 
 
 def _summarize(findings: Sequence[Finding]) -> str:
-    """Returns the report's last line. It says that nothing is wrong only of a running node without warnings."""
+    """Returns the report's last line. It is `nothing is wrong` only if a node runs, and has no warnings."""
     counts = Counter(finding.level for finding in findings)
     parts = [
         {0: "", 1: "1 thing is wrong"}.get(counts[WRONG], f"{counts[WRONG]} things are wrong"),

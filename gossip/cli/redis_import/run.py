@@ -20,7 +20,8 @@ _TOO_OLD = "this node is older than 0.7, and can't import from Redis; upgrade th
 def run_redis_import(args: Namespace) -> int:
     """Returns the exit status. Raises WrongUsage."""
     if not names_server(args.file):
-        raise WrongUsage("--check needs the URL of a Redis server, such as redis://:PASSWORD@HOST:6379")
+        place = ", as its argument; --url names a node" if args.url else ""
+        raise WrongUsage(f"--check needs the URL of a Redis server, such as redis://:PASSWORD@HOST:6379{place}")
     try:
         with Server(parse_url(args.file)) as server:
             if args.check:

@@ -27,7 +27,8 @@ _DEFAULT_PORT = 6379
 _FORM = "redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], or rediss://… for TLS"
 _IS_TLS = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
 _QUOTES = "\"'`\u2018\u2019\u201c\u201d"
-_NO = ("none", "cert_none", "false", "no", "off", "0")
+_NO = ("none", "cert_none", "false", "no", "off", "0", "disable", "disabled")
+_YES = ("true", "yes", "on", "1")
 
 _LOCATION = re.compile(
     r"(?P<address>(?:\[[^]@]*\]|[^][:/?#@]*)(?::[0-9]+)?)"
@@ -35,20 +36,20 @@ _LOCATION = re.compile(
     r"(?:\?(?P<query>.*))?",
     re.DOTALL,
 )
-_TEXT_OPTION = re.compile("password|username|clientname|ssl[a-z]+")
+_TEXT_OPTION = re.compile("password|username|client_name|ssl_[a-z_]+", re.IGNORECASE)
 """The options whose values may have an `@`."""
-_SEPARATOR = re.compile("&|[;,?](?=(?:ssl|tls)=)", re.IGNORECASE)
-"""A wrong separator counts before an option for TLS, because the password would otherwise travel in plain text."""
+_SEPARATOR = re.compile(r"&|[;,?] *(?=\w*(?:ssl|tls)\w*=)", re.IGNORECASE)
+"""Separates options. Before an option for TLS, `;`, `,` and `?` do so, too, or the password would go in plain text."""
 
+_TLS_SWITCH = re.compile("(use|enable|start)?(ssl|tls)(enabled?|mode)?|secure")
 _OTHER_NAMES = {
     "database": "db",
     "user": "username",
-    **dict.fromkeys(("auth", "pass"), "password"),
-    **dict.fromkeys(("tls", "secure", "usessl", "usetls", "enablessl", "enabletls", "starttls"), "ssl"),
+    **dict.fromkeys(("auth", "pass", "pwd"), "password"),
     "verifypeer": "sslcertreqs",
 }
 """For the options of other clients, the names of redis-py. All names are folded."""
-_OPTIONS = frozenset(["db", "username", "password", "ssl", "scheme"])
+_OPTIONS = frozenset(("db", "username", "password", "ssl", "scheme"))
 _TLS_FILES = ("sslcacerts", "sslcapath", "sslcertfile", "sslkeyfile")
 _TLS_OPTIONS = frozenset(("sslcertreqs", "sslcheckhostname", "skipverify", *_TLS_FILES))
 
@@ -94,6 +95,8 @@ def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUr
     if scheme not in _IS_TLS:
         raise WrongUsage(f"there is no such file, and it is no URL of a Redis server, which has the form {_FORM}")
     login, address, database, typed_options = _split(rest)
+    if login:  # another client's `auth=true` must not replace the password before the `@`
+        typed_options.pop("auth", None)
     options = {_option_name(name): value for name, value in typed_options.items()}
     database = unquote(options.get("db", database))
     if not re.fullmatch("[0-9]{0,9}", database):
@@ -105,8 +108,7 @@ def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUr
         user, password = "", user  # as `redis-cli` reads redis://PASSWORD@HOST
     typed = os.fsencode(password)
     passwords = (unquote_to_bytes(typed), typed) if typed else (os.fsencode(from_environment),)
-    says_tls = not _is_no(options.get("ssl", "no")) or options.get("scheme", "tcp").lower() not in ("tcp", "redis")
-    is_tls = _IS_TLS[scheme] or says_tls
+    is_tls = _IS_TLS[scheme] or any(_asks_for_tls(name, value) for name, value in typed_options.items())
     return RedisUrl(
         address,
         int(database) if database else None,
@@ -118,7 +120,14 @@ def parse_url(text: str, environment: Mapping[str, str] = os.environ) -> RedisUr
 
 
 def _option_name(typed: str) -> str:
-    return _OTHER_NAMES.get(fold(typed), fold(typed))
+    name = fold(typed)
+    return "ssl" if _TLS_SWITCH.fullmatch(name) else _OTHER_NAMES.get(name, name)
+
+
+def _asks_for_tls(typed: str, value: str) -> bool:
+    if _option_name(typed) == "scheme":
+        return value.lower() not in ("tcp", "redis")
+    return _option_name(typed) == "ssl" and not _is_no(value)
 
 
 def _ignored(typed_options: Iterable[str], followed: Collection[str]) -> tuple[str, ...]:
@@ -126,7 +135,7 @@ def _ignored(typed_options: Iterable[str], followed: Collection[str]) -> tuple[s
     for typed in filter(None, typed_options):
         if _option_name(typed) not in followed:
             names.append(typed if re.fullmatch(r"[\w.-]{1,40}", typed, re.ASCII) and not is_after_password else "...")
-        is_after_password |= _option_name(typed) == "password"  # which may go on behind an `&`
+        is_after_password |= _option_name(typed) == "password"  # a password with an `&` looks like further options
     return tuple(dict.fromkeys(names))
 
 
@@ -148,7 +157,7 @@ def _split(text: str) -> tuple[str, Address, str, dict[str, str]]:
             continue
         pairs = (option.partition("=") for option in _SEPARATOR.split(match["query"] or ""))
         options = {name: value for name, _, value in pairs}
-        if any("@" in name + text and not _TEXT_OPTION.fullmatch(_option_name(name)) for name, text in options.items()):
+        if any("@" in name + text and not _TEXT_OPTION.fullmatch(name) for name, text in options.items()):
             continue
         with suppress(ValueError):
             address = parse_address(unquote(match["address"]), _DEFAULT_PORT)
@@ -157,7 +166,7 @@ def _split(text: str) -> tuple[str, Address, str, dict[str, str]]:
 
 
 def _tls(options: Mapping[str, str]) -> Tls:
-    verifies = not _is_no(options.get("sslcertreqs", "required")) and _is_no(options.get("skipverify", "no"))
+    verifies = not _is_no(options.get("sslcertreqs", "required")) and options.get("skipverify", "").lower() not in _YES
     checks_hostname = verifies and not _is_no(options.get("sslcheckhostname", "yes"))
     paths = (unquote(options.get(name, "")) for name in _TLS_FILES)
     return Tls(verifies, checks_hostname, *(path or None for path in paths))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_entries
 from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_switch
+from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ, READ_WRITE
@@ -55,7 +56,13 @@ def list_keys(services: ApiServices, request: Request) -> Response:
 
     page = request.read_within_budget(read, size)
     with _build_lock:
-        return _page_response(page.entries, page.has_more, with_values)
+        response = _page_response(page.entries, page.has_more, with_values)
+    return response if page.entries else _explain_no_match(prefix, response)
+
+
+def _explain_no_match(prefix: bytes, response: Response) -> Response:
+    """Adds a warning to the response for a prefix that no key has, if the prefix looks like a pattern."""
+    return with_warnings(["a prefix is no pattern; leave the * out"], response) if prefix.endswith(b"*") else response
 
 
 def entries_with_prefix(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
@@ -126,4 +133,7 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
             time.sleep(0)
         return {"deleted": deleted, "next": last.decode() if seen == limit else None}
 
-    return Write(services, parameters, READ_WRITE).run(delete, (), json_response)
+    def respond(result: dict[str, object]) -> Response:
+        return json_response(result) if result["deleted"] else _explain_no_match(prefix, json_response(result))
+
+    return Write(services, parameters, READ_WRITE).run(delete, (), respond)

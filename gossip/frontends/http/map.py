@@ -55,6 +55,8 @@ _UNCHARGED_VALUE_BYTES = 2**20
 """A response refers to a value of up to this many bytes without a share of the memory budget. It needs one for a longer
 value, which may be replaced meanwhile, and then stays in memory for this response alone."""
 
+_COMMA = ord(",")
+_ABSENT_WITH_COMMA = with_warnings(["a comma is part of the key; for several keys, write k=<key>&k=<key>"], ABSENT)
 _CREATED = Response(201)
 _OVERWRITTEN = Response(204)
 
@@ -73,7 +75,11 @@ def read_values(services: ApiServices, request: Request) -> Response:
         require_worker()
         found = request.read_within_budget(lambda: keyspace.get_many(keys), _found_bytes)
         lines = _lines(request, found, has_memory=True)
-    return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else ABSENT
+    return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else _absent(keys)
+
+
+def _absent(keys: Sequence[bytes]) -> Response:
+    return _ABSENT_WITH_COMMA if len(keys) == 1 and _COMMA in keys[0] else ABSENT
 
 
 def _lines(request: Request, found: Sequence[tuple[bytes, Entry]], has_memory: bool = False) -> list[bytes] | None:
@@ -128,7 +134,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
     entries = request.read_within_budget(lambda: dict(keyspace.get_many(keys)), _json_bytes)
-    return entries_response(entries) if entries else ABSENT
+    return entries_response(entries) if entries else _absent(keys)
 
 
 def _json_bytes(entries: dict[bytes, Entry]) -> int:
@@ -271,7 +277,7 @@ def _write(
 
 
 def _refuse_update(parameters: Mapping[str, str]) -> None:
-    """Raises HttpError 422 for the parameters of `POST /map`, with which a PUT without a body would empty the value."""
+    """Raises HttpError 422 if a PUT without a body has `add` or `renew`: its client meant `POST /map`."""
     for name in map(str.lower, parameters):
         if name in ("add", "renew"):
             raise HttpError(422, f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>")

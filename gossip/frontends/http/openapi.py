@@ -159,7 +159,13 @@ def _write_value(query: Query, in_path: bool) -> Spec:
 
 def _delete(query: Query, in_path: bool) -> Spec:
     id, key = ("deleteValue", [PATH_KEY]) if in_path else ("deleteKeys", [])
-    return _write(id, "Delete keys", key + query, {204: "at least one of the keys had a value"}, 404)
+    return _write(
+        id,
+        "Delete one value" if in_path else "Delete keys",
+        key + query,
+        {204: "at least one of the keys had a value"},
+        404,
+    )
 
 
 def _write_many(query: Query) -> Spec:
@@ -191,7 +197,7 @@ def _limit_rate(query: Query) -> Spec:
         "RateLimit": _header({"type": "string", "pattern": '^"default";a=[0-9]+;w=[0-9]+$'}),
     }
     responses = {200: _response("the request is within the limit", {}, headers)}
-    summary = "Counts a request if it is within a rate limit of all nodes"
+    summary = "Count a request if it is within a rate limit of all nodes"
     return _operation("limitRate", summary, query, responses, 422, 429, 507)
 
 
@@ -459,6 +465,6 @@ _OPERATIONS: dict[tuple[str, str], Callable[[Query], Spec]] = {
     ("GET", "/stats"): _plain_get("stats", "Statistics of this node, as `name=value` lines", TEXT, STRING),
     ("GET", "/peers"): _plain_get("peers", "State of the peers, as this node sees them", JSON, _ref("Peers")),
     ("GET", "/usage"): _plain_get("usage", "What fills the map, by key prefix and by key", JSON, _ref("Usage")),
-    ("GET", "/openapi.json"): _plain_get("openapi", "This document", JSON, {"type": "object"}),
+    ("GET", "/openapi.json"): _plain_get("openapi", "The OpenAPI description of this API", JSON, {"type": "object"}),
 }
 """For each route's (method, path), the function that builds its operation."""

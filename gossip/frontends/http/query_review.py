@@ -14,13 +14,13 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from gossip.frontends.http.formats.parameters import decode
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
 from gossip.spelling import fold, most_similar
 
 _OTHER_NAMES = {
     "k": "k key keys name",
-    "ttl": "ex px exp expire expires expiry expiration expiresin expireat maxage lifetime seconds timeout renew",
+    "ttl": TTL_WORDS,
     "n": "add by amount delta incr incrby increment step value count",
     "prefix": "pattern match startswith filter",
     "after": "next cursor start startafter offset page",
@@ -41,13 +41,21 @@ _find_names = re.compile(rb"(?:^|&)(format=[^&]*|[^&=]*=?)").findall
 """Returns each name with its `=`, and `format` with its value, too."""
 
 
+_MAX_REVIEWED = 32
+"""The most parameters of a query that are reviewed, besides repeatable ones. A review runs on the event loop."""
+
+
 class Problem(NamedTuple):
     """An ignored parameter."""
 
     text: str
-    """Names the parameter, and says what to write instead."""
-    is_recognized: bool = True
-    """Whether the name resembles a known one. On a read, any other is probably a cache buster."""
+    """For the client: names the parameter, and says what to write instead."""
+    for_log: str
+    """The same for the log and `doctor`, without a name that may be a key. Empty for a cache buster."""
+
+
+def _problem(text: str) -> Problem:
+    return Problem(text, text)
 
 
 class Review(NamedTuple):
@@ -73,12 +81,17 @@ class _Typed(NamedTuple):
 class QueryReviewer:
     """Reviews the queries of one route."""
 
-    def __init__(self, parameters: Sequence[Parameter], has_conditions: bool, has_body: bool) -> None:
-        """The route's conditional headers and its body are only for advice."""
+    def __init__(self, parameters: Sequence[Parameter], is_read: bool, has_conditions: bool, has_body: bool) -> None:
+        """On a route that `is_read`, a name that resembles no parameter is taken for a cache buster. The route's
+        conditional headers and its body are only for advice."""
         self._parameters = {parameter.name: parameter for parameter in (*parameters, FORMAT)}
         self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
         self._meant = {word: name for name in self._parameters for word in _OTHER_NAMES.get(name, "").split()}
         self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters if not each.needs)}
+        """What `_find_names` returns for the parameters that need no review, unless they are repeated."""
+        repeatable = [each.name for each in parameters if each.name == "k" or each.schema["type"] == "array"]
+        self._repeatable = tuple(f"{name}=".encode() for name in repeatable)
+        self._is_read = is_read
         self._has_conditions = has_conditions
         self._has_body = has_body
 
@@ -86,28 +99,39 @@ class QueryReviewer:
         """Returns None if each parameter counts as it is written."""
         names = _find_names(query)
         distinct = {*names}
-        if distinct <= self._plain and len(names) - len(distinct) <= max(0, names.count(b"k=") - 1):
+        if distinct <= self._plain and len(distinct) == len(names):
             return None
-        pairs = (pair.partition(b"=") for pair in query.split(b"&"))
-        typed = [_Typed(decode(name), decode(value) if equals else None) for name, equals, value in pairs]
-        documented = {each.name for each in typed if self._is_documented(each)}
+        typed = self._to_review(query)
+        documented = {each.name for each in typed.values() if self._is_documented(each)}
+        documented |= {name[:-1].decode() for name in distinct.intersection(self._repeatable)}
         counted: dict[int, _Typed] = {}
-        for index, each in enumerate(typed):
+        for index, each in typed.items():
             if self._is_documented(each):
                 counted[index] = each
             elif (respelled := self._respell(each)) and respelled.name not in documented:
                 counted[index] = respelled
         corrections = {
             index: f"{counted[index].name}={quote(counted[index].value or '')}".encode() if index in counted else b""
-            for index, each in enumerate(typed)
+            for index, each in typed.items()
             if counted.get(index) != each and (index in counted or each.name in self._parameters)
         }
-        ignored = {each.name: each for index, each in enumerate(typed) if each.name and index not in counted}
+        ignored = {each.name: each for index, each in typed.items() if each.name and index not in counted}
         explained = (self._explain(each, documented) for each in ignored.values())
         problems = [*islice(chain(self._without_effect([*counted.values()]), explained), MAX_WARNINGS + 1)]
         if len(problems) > MAX_WARNINGS:
-            problems[-1] = Problem(MORE_IGNORED, is_recognized=False)
+            problems[-1] = Problem(MORE_IGNORED, "")
         return Review(corrections, problems) if corrections or problems else None
+
+    def _to_review(self, query: bytes) -> dict[int, _Typed]:
+        """Returns the parameters by their position, without the repeatable ones in their documented spelling."""
+        pairs = enumerate(query.split(b"&"))
+        others = (
+            (index, pair.partition(b"=")) for index, pair in pairs if pair and not pair.startswith(self._repeatable)
+        )
+        return {
+            index: _Typed(decode(name), decode(value) if equals else None)
+            for index, (name, equals, value) in islice(others, _MAX_REVIEWED)
+        }
 
     def _is_documented(self, typed: _Typed) -> bool:
         parameter = self._parameters.get(typed.name)
@@ -118,7 +142,7 @@ class QueryReviewer:
     def _respell(self, typed: _Typed) -> _Typed | None:
         """Returns the documented form of another spelling with a valid value; otherwise None."""
         parameter = self._by_fold.get(fold(typed.name))
-        if parameter is None:
+        if parameter is None or not typed.name[0].isalpha():  # `_n` is a cache buster
             return None
         value = "1" if parameter.schema is SWITCH and typed.value is None else typed.value or ""
         value = value.lower() if parameter is FORMAT else value
@@ -130,21 +154,24 @@ class QueryReviewer:
             values = {each.value for each in counted if each.name == name}
             if values and parameter.needs and not any(each.name == parameter.needs for each in counted):
                 meant = f"; did you mean {self._meant[name]}?" if name in self._meant else ""
-                yield Problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{meant}")
+                yield _problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{meant}")
             elif len(values) > 1 and name != "k" and parameter.schema["type"] != "array":
-                yield Problem(f"the parameter {shown(name)} is repeated; give it once")
+                yield _problem(f"the parameter {shown(name)} is repeated; give it once")
 
     def _explain(self, ignored: _Typed, documented: Collection[str]) -> Problem:
         """`documented` has the parameters that the query has in their documented spelling."""
         start, parameter = f"the parameter {shown(ignored.name)} is ignored", self._by_fold.get(fold(ignored.name))
         if parameter and parameter.name in documented:
-            return Problem(f"{start} beside {parameter.name}")
+            return _problem(f"{start}, because the query also has {parameter.name}=<value>")
         if parameter:
-            return Problem(f"{start}; write {parameter.name}={'json' if parameter is FORMAT else '<a valid value>'}")
+            return _problem(f"{start}; write {parameter.name}={'json' if parameter is FORMAT else '<a valid value>'}")
         if advice := self._advise(fold(ignored.name)):
-            return Problem(f"{start}; {advice}")
-        escape = "if it is part of a value, write & as %26; " if ignored.value is None else ""
-        return Problem(f"{start}; {escape}this route takes {', '.join(self._parameters)}", is_recognized=False)
+            return _problem(f"{start}; {advice}")
+        advice = f"this route takes {', '.join(self._parameters)}"
+        if ignored.value is not None:
+            return Problem(f"{start}; {advice}", "" if self._is_read else f"{start}; {advice}")
+        advice = f"if it is part of a value, write & as %26; {advice}"
+        return Problem(f"{start}; {advice}", "" if self._is_read else f"a parameter without = is ignored; {advice}")
 
     def _advise(self, name: str) -> str:
         """Returns what to write instead of an unknown parameter, given its folded name; empty without an idea."""
@@ -154,6 +181,8 @@ class QueryReviewer:
             return "for a condition, send the header If-None-Match: * or If-Match"
         if name in _VALUES and self._has_body:
             return "send the data as the request's body"
+        if name in ("recurse", "recursive", "prefix"):
+            return "for the keys with a prefix, use /keys?prefix=<text>"
         if name in ("dry", "dryrun"):
             return "there is no dry run"
         # `amp;` is left of an `&amp;` that was copied from HTML.

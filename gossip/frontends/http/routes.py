@@ -50,6 +50,7 @@ from gossip.settings import DEFAULT_PEER_PORT
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.http_heads import EXCHANGE_PATH
 
+_SPELLINGS_IGNORED = "parameters in other spellings are ignored, because they don't fit the rest; use lower case"
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
 
 _CODINGS = re.compile(
@@ -163,7 +164,7 @@ class Router:
             endpoint = Endpoint(_answer_of(route, services), limit, streams=route.streams)
             methods = self._routes.setdefault(route.path.encode(), {})
             # Probes and scrapers add parameters of their own, so only clients' queries are reviewed.
-            reviewer = QueryReviewer(route.parameters, route.has_etags, has_body=route.body is not None)
+            reviewer = QueryReviewer(route.parameters, route.method == "GET", route.has_etags, route.body is not None)
             methods[route.method] = _Target(route, endpoint, reviewer if route in CLIENT_ROUTES else None)
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]
@@ -193,16 +194,38 @@ class Router:
 
     def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
         """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""
-        to_note = [text for text, is_recognized in review.problems if is_recognized or route.method != "GET"]
+        place = f"{route.method} {route.path}"
+        for_log = [problem.for_log for problem in review.problems if problem.for_log]
 
         def answer(request: Request) -> Response:
-            self._ignored_input.note(f"{route.method} {route.path}", to_note)
-            if review.corrections:
-                request.replace_query(review.correct(request.head.query))
-            return endpoint.answer(request)
+            self._ignored_input.note(place, for_log)
+            if not review.corrections:
+                return endpoint.answer(request)
+            return self._answer_corrected(place, endpoint, request, review)
 
         warn = partial(with_warnings, [problem.text for problem in review.problems])
         return endpoint._replace(answer=answer).map_responses(warn)
+
+    def _answer_corrected(self, place: str, endpoint: Endpoint, request: Request, review: Review) -> Response:
+        """Answers with the corrected query. If only that is invalid, the other spellings stay ignored: a value can be
+        valid alone, but not beside the others. An endpoint has changed nothing when it raises 422."""
+        typed = request.head.query
+        request.replace_query(review.correct(typed))
+        try:
+            return endpoint.answer(request)
+        except HttpError as error:
+            if error.response.status != 422:
+                raise
+            reason = str(error)
+        request.replace_query(typed)
+        try:
+            response = endpoint.answer(request)
+        except HttpError as error:
+            if error.response.status != 422:
+                raise
+            raise HttpError(422, reason) from None
+        self._ignored_input.note(place, [_SPELLINGS_IGNORED])
+        return response.map_final(partial(with_warnings, [_SPELLINGS_IGNORED]))
 
     def _find_methods(self, path: bytes) -> dict[str, _Target] | None:
         """Returns the target of each method that a path supports; None if the path is unknown."""

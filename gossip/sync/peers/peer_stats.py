@@ -79,7 +79,7 @@ class PeerStats(NamedTuple):
     streak: Streak | None = None
     """None before the first exchange that this node began with the peer, and after `forget_successes`."""
     uncalled_since: MonotonicSeconds | None = None
-    """The time of the node's first request since this node has had no address for it; None while it has one."""
+    """Since when the node has sent requests although it is not known to be a peer; None if it is known."""
 
     @property
     def sync_state(self) -> SyncState:
@@ -194,10 +194,14 @@ class PeerStatsTable:
 
     def stranded(self, peers: Collection[int | Address]) -> list[PeerStats]:
         """Returns the *stranded* nodes: they keep syncing with this node, but get no pushes, because they are none of
-        its `peers`. A peer is given by its node ID, or by its address if the ID is unknown."""
+        its `peers`. A peer is given by its node ID, or by its address if the ID is unknown. Call this each second:
+        it also notes which callers are peers, so that none of them is reported after it has crashed."""
         with self._lock:
+            for stats in [*self._latest.values()]:
+                if stats.uncalled_since is not None and stats.node_id in peers:
+                    self._latest[stats.node_id] = stats._replace(uncalled_since=None)
             latest: dict[int | Address, PeerStats] = {stats.node_id: stats for stats in self._latest.values()}
-        # A caller may be a peer that has restarted, so each peer must have shown its ID since the caller appeared.
+        # An unknown caller may be a peer that has restarted with a new ID. So each peer must have been heard since.
         checked = min((latest[peer].last_heard if peer in latest else -math.inf for peer in peers), default=math.inf)
         return [
             stats
@@ -205,7 +209,6 @@ class PeerStatsTable:
             if stats.uncalled_since is not None
             and stats.uncalled_since < min(checked, stats.last_heard - STRANDED_SECONDS)
             and self._now() - stats.last_heard <= KEEP_INBOUND_ONLY_SECONDS
-            and stats.node_id not in peers
             and stats.sync_state not in (SyncState.STARTING, SyncState.LEAVING)
         ]
 

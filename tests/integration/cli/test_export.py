@@ -150,7 +150,7 @@ def test_import_accepts_a_bom_crlf_and_blank_lines(node, encoding):
     node.put("other", b"stays")
     status, output, errors = run_command(node.url, "import", stdin=text.encode(encoding))
     assert (status, output, errors.count("\n")) == (0, b"imported 1 key\n", 1)
-    assert "before, and those that the source lacks have stayed" in errors
+    assert "before, and an import deletes none" in errors
     assert node.get(encoding) == f"{encoding}=é\u2028\n".encode()
 
 

@@ -56,6 +56,12 @@ def keep_signal_handlers() -> Iterator[None]:
         (["--save=", "--requirepass=sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
         (["--requirepass sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
         (["--redis-password", "sesame"], {}, f"--redis-password is not a setting; {USE_A_TOKEN}"),
+        (
+            ["--peer-secret", "sesame"],
+            {},
+            "unrecognized arguments: --peer-secret ...; did you mean --peer-secret-file or --peer-secret-mode?",
+        ),
+        (["--cluster-name", "demo", "--bogus"], {}, "unrecognized arguments: --bogus; see --help"),
         (["start"], {}, "unrecognized arguments: start; see --help"),
         (["--peers"], {}, "argument --peers: expected one argument; see --help"),
     ],

@@ -44,7 +44,7 @@ def may_fall_back(name: str) -> bool:
 
 
 def is_replicated(name: str) -> bool:
-    """Returns whether each pod would process the command. Redis counts a script's commands besides the script."""
+    """Returns whether each pod would process the command. False for scripts, whose commands Redis counts, too."""
     return name == "publish" or (writes(name) and name not in RUNS_SCRIPT)
 
 

@@ -36,7 +36,7 @@ class Facts:
     """The result of a survey. None stands for what the server did not tell."""
 
     warnings: list[str] = field(default_factory=list)
-    """Those of `Server.warnings`."""
+    """Why the keys may not be those that the user expects (`Server.warnings`)."""
     info: dict[str, str] = field(default_factory=dict)
     """The fields of INFO that the server has told."""
     calls: dict[str, int] | None = None

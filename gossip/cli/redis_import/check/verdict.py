@@ -341,14 +341,14 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
         yield _Advice(ok("TTLs", "all keys have one"))
         return
     all_keys, all_bytes = sum(group.keys for group in groups), sum(group.total_bytes for group in groups)
-    theirs, has_log = facts.info.get("maxmemory_policy", ""), facts.info.get("aof_enabled") == "1"
+    theirs, has_aof = facts.info.get("maxmemory_policy", ""), facts.info.get("aof_enabled") == "1"
     shares = f"{keys / all_keys:.0%} of the keys, {size / all_bytes:.0%} of the bytes"
-    redis_has = " and ".join(filter(None, (theirs, "an append-only file" if has_log else "")))
+    redis_has = " and ".join(filter(None, (theirs, "an append-only file" if has_aof else "")))
     found = f"none on {count(keys, 'key')} ({shares})" + (f", and Redis has {redis_has}" if redis_has else "")
     is_many = keys > _FEW_KEYS or size > _FEW_BYTES
     is_large_share = max(keys / all_keys, size / all_bytes) > _SMALL_SHARE
-    # Only an `allkeys-` policy shows that the keys may be lost, and not with a log, as it may be a provider's default.
-    is_disposable = theirs.startswith("allkeys-") and not has_log
+    # An `allkeys-` policy shows that the keys may be lost. Beside an append-only file, it may be a provider's default.
+    is_disposable = theirs.startswith("allkeys-") and not has_aof
     crowding = "; a growing cache then evicts idle sessions too, so leave room" if is_many and keys < all_keys else ""
     setting = f"EVICTION_POLICY={ALLKEYS_LRU.name}"
     question = "may they be lost? They are gone when all pods stop. If they must last, keep them on Redis"
@@ -360,7 +360,7 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     elif (is_many and is_large_share) or ((is_many or is_large_share) and not theirs):
         yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, set {setting}{crowding}"))
     else:
-        level = unknown if has_log else warning
+        level = unknown if has_aof else warning
         yield _Advice(level("TTLs", f"{found}: {question}. Otherwise go on; a full map doesn't evict them"))
 
 

@@ -17,7 +17,7 @@ from gossip.frontends.http.formats.collections_json import refuse_marker
 from gossip.frontends.http.formats.encoding import validate_content_type
 from gossip.frontends.http.formats.parameters import validate_key
 from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
@@ -103,7 +103,9 @@ def _explain_ignored(names: Collection[str]) -> list[str]:
     by_fold = {fold(name): name for name in sorted(_ENTRY_FIELDS.names)}
     problems = []
     for name in sorted(names)[:MAX_WARNINGS]:
-        similar = most_similar(fold(name[:40]), by_fold, cutoff=0.66)
+        folded = fold(name[:40])
+        is_ttl = folded not in by_fold and folded in TTL_WORDS.split()
+        similar = "ttl" if is_ttl else most_similar(folded, by_fold, cutoff=0.66)
         advice = f"did you mean {by_fold[similar]}?" if similar else f"the fields are {', '.join(by_fold.values())}"
         problems.append(f"the field {shown(name)} is ignored; {advice}")
     return problems if len(names) <= MAX_WARNINGS else [*problems, MORE_IGNORED]

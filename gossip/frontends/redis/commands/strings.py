@@ -30,7 +30,7 @@ from gossip.store.entries.value_types import STRING
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreDraining
 
 _NEWER_SET_OPTIONS = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
-"""The conditions of later Redis releases. They get the error of Redis 7.0, by which libraries fall back on a script."""
+"""The conditions of later Redis releases. They get the error of Redis 7.0, which makes libraries use a script."""
 _SET_OPTIONS = {b"NX": "condition", b"XX": "condition", b"GET": "result", b"KEEPTTL": "expiry"}
 _SET_OPTIONS |= dict.fromkeys(UNITS, "expiry")
 """For each option of Redis' SET, its group: condition, result or expiry. Different options of one group, such as NX and

@@ -40,7 +40,7 @@ _NEWER_KINDS = {
 }
 
 NEWER_THAN_REDIS_7 = frozenset(name.encode() for names in _NEWER_KINDS.values() for name in names.split())
-"""The unsupported commands that Redis 7.0 lacks, too. They get its error, by which libraries fall back."""
+"""The unsupported commands that Redis 7.0 lacks, too. They get its error, so libraries use older ones."""
 
 UNSUPPORTED = {
     name.encode(): f"Gossipcar has no {kind}"

@@ -32,8 +32,21 @@ HOST = Address("host", 6379)
         ("redis://host?password=p&w=d", RedisUrl(HOST, passwords=(b"p",), ignored=("...",))),
         *(
             (f"redis://:pw@host?{option}", RedisUrl(HOST, tls=Tls(), passwords=(b"pw",)))
-            for option in ("tls=true", "TLS=1", "tls", "scheme=tls", "useSsl=true", "db=;tls=true")
+            for option in (
+                "tls=true",
+                "TLS=1",
+                "tls",
+                "scheme=tls",
+                "useSsl=true",
+                "db=;tls=true",
+                "sslmode=require",
+                "tls_enabled=1",
+                "db=, useSsl=true",
+                "ssl=true&starttls=false",
+            )
         ),
+        ("redis://pw@host?auth=true", RedisUrl(HOST, passwords=(b"pw",))),
+        ("rediss://host?skip_verify=", RedisUrl(HOST, tls=Tls())),
         ("redis://host?tls=false", RedisUrl(HOST)),
         ("redis://host?ssl_ca_certs=ca.crt", RedisUrl(HOST, ignored=("ssl_ca_certs",))),
         ("rediss://host?skip_verify=true", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),

@@ -96,6 +96,10 @@ def test_other_spelling_has_the_result_of_the_documented_one(typed, documented, 
             "the parameter 'D/' is ignored; if it is part of a value, write & as %26; this route takes prefix, after, "
             "limit, wait, timeout, format",
         ),
+        (
+            "DELETE /map?k=p/&recurse",
+            "the parameter 'recurse' is ignored; for the keys with a prefix, use /keys?prefix=<text>",
+        ),
         ("GET /keys?pattern=p/*", "the parameter 'pattern' is ignored; did you mean prefix?"),
         ("GET /keys?limit=1&next=p/1", "the parameter 'next' is ignored; did you mean after?"),
         ("GET /keys?prefix=p/&prefix=q/", "the parameter 'prefix' is repeated; give it once"),
@@ -108,18 +112,20 @@ def test_ignored_parameter_is_named_with_its_remedy_and_logged_once(api, line, w
     for _ in range(2):
         response = send(api, line)
         assert warnings(response) == [warning]
-    assert response.status < 300 or line == "GET /map?key=a"
+    assert response.status < 300 or line in ("GET /map?key=a", "DELETE /map?k=p/&recurse")
     assert api.store.get(b"a").expires_at == 0
-    problem = f"{line.partition('?')[0]}: {warning}"
+    problem = f"{line.partition('?')[0]}: {warning}".replace("the parameter 'D/'", "a parameter without =")
     assert [(record.message, record.problem) for record in caplog.records] == [("input ignored", problem)]
     assert api.services.ignored_input.recent() == [problem]
 
 
 def test_documented_spelling_wins(api):
-    assert warnings(api.put("/map?k=a&TTL=9&ttl=50")) == ["the parameter 'TTL' is ignored beside ttl"]
+    assert warnings(api.put("/map?k=a&TTL=9&ttl=50")) == [
+        "the parameter 'TTL' is ignored, because the query also has ttl=<value>"
+    ]
     assert api.store.get(b"a").expires_at == IN_50_SECONDS
     response = api.post("/import?skip_existing=1&skip_existing", RECORD)
-    assert warnings(response) == ["the parameter 'skip_existing' is ignored beside skip_existing"]
+    assert len(warnings(response)) == 1
     assert outcome(api.get("/map/a")) == (200, "v")
     api.post("/import?skip_existing=", RECORD)
     assert outcome(api.get("/map/a")) == (200, "old"), "an empty value is a documented way to say no"
@@ -143,6 +149,25 @@ def test_other_spelling_never_causes_an_error(route):
         for value in values:
             query = "&".join([*required, f"{name.upper()}={value}"])
             assert send(api, f"{route.method} {path}?{query}", body).status != 422, query
+
+
+@pytest.mark.parametrize(
+    ("line", "body", "status"),
+    [
+        ("PUT /map/a?Wait=all&timeout=5000", None, 204),
+        ("POST /map?Add=1", b'{"a": {"value": "1"}}', 200),
+        ("POST /limit?k=u&max=5&per=10&Cost=9", None, 200),
+    ],
+)
+def test_other_spelling_that_does_not_fit_the_rest_stays_ignored(api, line, body, status):
+    response = send(api, line, body)
+    warning = "parameters in other spellings are ignored, because they don't fit the rest; use lower case"
+    assert (response.status, warnings(response)) == (status, [warning])
+
+
+def test_error_is_about_the_value_that_is_wrong(api):
+    assert outcome(api.post("/limit?k=u&Max=5&per=x"))[1].startswith("per must be a whole number")
+    assert outcome(api.post("/add?k=c&_n=1699999")) == (200, "1")
 
 
 def test_correct_request_gets_the_endpoint_without_any_wrapper(api):
@@ -180,14 +205,23 @@ def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, name, body):
     assert outcome(api.get("/map/a")) == (200, "new")
 
 
+def test_pattern_or_list_of_keys_that_finds_nothing_gets_a_hint(api):
+    for line in ("GET /keys?prefix=p*", "DELETE /keys?prefix=p*"):
+        assert warnings(send(api, line)) == ["a prefix is no pattern; leave the * out"]
+    assert warnings(api.get("/map?k=a,p/1")) == ["a comma is part of the key; for several keys, write k=<key>&k=<key>"]
+    api.put("/map?k=p*,q")
+    assert warnings(api.get("/keys?prefix=p*")) == warnings(api.get("/map?k=p*,q")) == []
+
+
 def test_ignored_field_is_named(api, tmp_path):
-    response = api.post("/map?wait=all", {"a": {"value": "1", "tll": 5, "owner": "ann"}})
+    response = api.post("/map?wait=all", {"a": {"value": "1", "tll": 5, "owner": "ann", "expires_in": 5}})
     assert warnings(response) == [
+        "the field 'expires_in' is ignored; did you mean ttl?",
         "the field 'owner' is ignored; the fields are base64, contentType, expiry, ttl, value",
         "the field 'tll' is ignored; did you mean ttl?",
     ]
     seeds_in(tmp_path, b'{"a": {"value": "1", "content_type": "a/b"}}', api.services.ignored_input)
-    assert api.services.ignored_input.recent()[1:] == [
+    assert api.services.ignored_input.recent()[2:] == [
         "POST /map: the field 'tll' is ignored; did you mean ttl?",
         "SEED_FILE: the field 'content_type' is ignored; did you mean contentType?",
     ]

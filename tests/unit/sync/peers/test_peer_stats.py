@@ -160,8 +160,8 @@ def test_caller_is_stranded_once_each_peer_has_shown_to_be_another_node(now: Fak
     assert stranded() == [], "a single request, as the doctor sends"
     now.now += 4
     reports.called(sender(2), in_sync=True)
-    assert (stranded(), stranded(1), stranded(B), stranded(2)) == ([2], [], [], [])
+    assert (stranded(), stranded(1), stranded(B)) == ([2], [], [])
     reports.answered(sender(1), True, A, 0.002, 0)
     assert stranded(1) == [2]
-    reports.answered(sender(2), True, B, 0.002, 0)
-    assert stranded(1) == []
+    assert stranded(1, 2) == []
+    assert stranded(1) == [], "a peer that has crashed"
