@@ -178,7 +178,7 @@ class LogHandler(logging.Handler):
         fields = vars(record)
         text = fields.get("error") if "command" in fields else fields.get("problem")
         # The text may quote a client's input. To bound the table, ignore its digits, and all of it in a full table.
-        text = re.sub("[0-9]+", "", str(text)) if len(self._repeats) < _MAX_KINDS else ""
+        text = re.sub("[0-9]+", "", str(text or "")) if len(self._repeats) < _MAX_KINDS else ""
         return *map(fields.get, ("limit", "reason", "protocol", "command")), text
 
 

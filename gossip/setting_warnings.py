@@ -47,7 +47,7 @@ class NodeWarning(NamedTuple):
     subject: str
     """One word, such as `security`, with which `doctor` begins its line."""
     text: str
-    """What is wrong, and how to fix it."""
+    """A sentence with the problem and its remedy."""
 
 
 def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> list[NodeWarning]:

@@ -46,7 +46,7 @@ def with_warnings(problems: Sequence[str], response: Response) -> Response:
 
 
 class IgnoredInput:
-    """What a node has ignored within the last hour. Thread-safe."""
+    """The parameters and fields that a node has ignored within the last hour. Thread-safe."""
 
     def __init__(self, now: Callable[[], MonotonicSeconds] = time.monotonic) -> None:
         self._now = now

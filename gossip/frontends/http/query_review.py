@@ -51,7 +51,7 @@ class Problem(NamedTuple):
     text: str
     """For the client: names the parameter, and says what to write instead."""
     for_log: str
-    """The same for the log and `doctor`, without a name that may be a key. Empty for a cache buster."""
+    """The text for the log and `doctor`, without a name that may be a key. Empty for a cache buster."""
 
 
 def _problem(text: str) -> Problem:
@@ -88,7 +88,7 @@ class QueryReviewer:
         self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
         self._meant = {word: name for name in self._parameters for word in _OTHER_NAMES.get(name, "").split()}
         self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters if not each.needs)}
-        """What `_find_names` returns for the parameters that need no review, unless they are repeated."""
+        """The parameters that need no review if each occurs once, in the form of `_find_names`."""
         repeatable = [each.name for each in parameters if each.name == "k" or each.schema["type"] == "array"]
         self._repeatable = tuple(f"{name}=".encode() for name in repeatable)
         self._is_read = is_read
