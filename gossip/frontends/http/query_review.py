@@ -9,6 +9,7 @@ A review never depends on the values of `k`, so the request cache keeps it for a
 
 import re
 from collections.abc import Collection, Iterator, Sequence
+from functools import lru_cache
 from itertools import chain, islice
 from typing import NamedTuple
 from urllib.parse import quote
@@ -67,6 +68,8 @@ class Review(NamedTuple):
 
     def correct(self, query: bytes) -> bytes:
         """Returns the reviewed query, or one that differs only in its keys, in the documented spelling."""
+        if not self.corrections:
+            return query
         return b"&".join(self.corrections.get(index, pair) for index, pair in enumerate(query.split(b"&")))
 
 
@@ -87,19 +90,23 @@ class QueryReviewer:
         self._parameters = {parameter.name: parameter for parameter in (*parameters, FORMAT)}
         self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
         self._meant = {word: name for name in self._parameters for word in _OTHER_NAMES.get(name, "").split()}
-        self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters if not each.needs)}
+        self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters)}
         """The parameters that need no review if each occurs once, in the form of `_find_names`."""
+        self._needs = [(f"{each.name}=".encode(), f"{each.needs}=".encode()) for each in parameters if each.needs]
         repeatable = [each.name for each in parameters if each.name == "k" or each.schema["type"] == "array"]
         self._repeatable = tuple(f"{name}=".encode() for name in repeatable)
         self._is_read = is_read
         self._has_conditions = has_conditions
         self._has_body = has_body
+        self._cached_advice = lru_cache(maxsize=16)(self._advise)
+        """A cache buster gives each request a new shape, and searching for a similar name would double its CPU."""
 
     def review(self, query: bytes) -> Review | None:
         """Returns None if each parameter counts as it is written."""
         names = _find_names(query)
         distinct = {*names}
-        if distinct <= self._plain and len(distinct) == len(names):
+        is_plain = distinct <= self._plain and len(distinct) == len(names)
+        if is_plain and all(needed in distinct for name, needed in self._needs if name in distinct):
             return None
         typed = self._to_review(query)
         documented = {each.name for each in typed.values() if self._is_documented(each)}
@@ -165,7 +172,7 @@ class QueryReviewer:
             return _problem(f"{start}, because the query also has {parameter.name}=<value>")
         if parameter:
             return _problem(f"{start}; write {parameter.name}={'json' if parameter is FORMAT else '<a valid value>'}")
-        if advice := self._advise(fold(ignored.name)):
+        if advice := self._cached_advice(fold(ignored.name)[:40]):
             return _problem(f"{start}; {advice}")
         advice = f"this route takes {', '.join(self._parameters)}"
         if ignored.value is not None:
@@ -186,5 +193,5 @@ class QueryReviewer:
         if name in ("dry", "dryrun"):
             return "there is no dry run"
         # `amp;` is left of an `&amp;` that was copied from HTML.
-        similar = most_similar(name.removeprefix("amp;")[:40], self._by_fold, cutoff=0.66)
+        similar = most_similar(name.removeprefix("amp;"), self._by_fold, cutoff=0.66)
         return f"did you mean {self._by_fold[similar].name}?" if similar else ""

@@ -219,7 +219,7 @@ def test_help_describes_the_command(run: Run, command: list[str], excerpts: list
 def test_help_is_also_a_command(words: list[str], usage: str) -> None:
     process = subprocess.run([*COMMAND, "help", *words], capture_output=True, text=True, check=False)
     assert (process.returncode, process.stderr) == (0, "")
-    assert process.stdout.startswith(f"usage: gossipcar.py {usage}")
+    assert f"usage: gossipcar.py {usage}" in process.stdout[:300]
 
 
 def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:

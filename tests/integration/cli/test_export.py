@@ -103,8 +103,10 @@ def test_counters_go_on_counting_in_all_pods_and_a_second_import_does_not_double
     with RunningNode(*PORTS) as source, cluster([PORTS, PORTS]) as pods:
         redis_at(source).incrby("visits", 7)
         redis_at(source).expire("visits", 900)
-        for pod in pods:
-            assert copy(source, pod) == (0, b"imported 1 key\n", "")
+        assert copy(source, pods[0]) == (0, b"imported 1 key\n", "")
+        status, output, errors = copy(source, pods[1])
+        assert (status, output) == (0, b"imported 1 key\n")
+        assert errors.startswith("gossipcar: warning: the map had 1 key before")
         for pod in pods:
             redis_at(pod).incr("visits")
         wait_until(lambda: [redis_at(pod).get("visits") for pod in pods] == [b"9", b"9"])
