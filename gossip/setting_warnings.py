@@ -16,6 +16,8 @@ USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its
 
 _NAMES = [setting.name for setting in SETTINGS]
 _PREFIX = "GOSSIPCAR_"
+_MEANT_AS_MILLISECONDS = (100, 200, 250, 500, 1000, 2000)
+"""Values of GOSSIP_INTERVAL that are usual in milliseconds, and unlikely in seconds."""
 
 _OTHER_NAMES = {
     **dict.fromkeys(("MAXMEMORY", "MAX_MEMORY", "REDIS_MAXMEMORY"), "MAX_STORE_BYTES"),
@@ -52,14 +54,16 @@ class NodeWarning(NamedTuple):
 
 def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> list[NodeWarning]:
     """Returns the warnings for a node that starts with these settings in this environment."""
-    ignored = [
+    mistakes = [
         f"the environment variable {variable} is ignored; did you mean {setting}?"
         for variable, setting in find_guessed(environ).items()
     ]
     if passwords := ", ".join(_find_ignored_passwords(settings, environ)):
-        ignored.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
+        mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
+    if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
+        mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
     open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
-    return [*(NodeWarning("settings", text) for text in ignored), *(NodeWarning("security", t) for t in open_ports)]
+    return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
 
 
 def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:

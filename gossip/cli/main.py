@@ -110,6 +110,8 @@ def _run(argv: Sequence[str]) -> int:
             from gossip.cli.doctor.run import run_doctor
 
             return run_doctor(vars(args))
+        if args.command == "import" and not names_server(args.file) and re.match("(redis|valkey)s?://", args.url or ""):
+            raise WrongUsage("--url names a node; give the Redis server as the argument: import redis://HOST")
         if args.command == "import" and (args.check or names_server(args.file)):
             from gossip.cli.redis_import.run import run_redis_import
 

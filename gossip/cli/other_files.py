@@ -40,4 +40,6 @@ def describe(start: bytes) -> str:
     excerpt = line[:_EXCERPT_CHARACTERS]
     if not excerpt.isprintable():
         return f"binary data; {advice}"
+    if line.startswith("{"):
+        advice += ", or send JSON of your own to POST /map"
     return f"text that begins with `{excerpt}{'...' if excerpt != line else ''}`; {advice}"

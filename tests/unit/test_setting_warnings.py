@@ -35,6 +35,12 @@ def test_guessed_name_is_reported_without_its_value(variable, setting):
     assert warnings(**environ) == [f"the environment variable {variable} is ignored; did you mean {setting}?"]
 
 
+def test_interval_that_looks_like_milliseconds_is_reported():
+    warning = "GOSSIP_INTERVAL is 500 seconds; for milliseconds, write 500ms"
+    assert warnings(GOSSIP_INTERVAL="500", PEER_HOST="localhost") == [warning]
+    assert warnings(GOSSIP_INTERVAL="500ms", PEER_HOST="localhost") == []
+
+
 def test_variables_of_kubernetes_and_of_other_programs_are_not_reported():
     names = "MY_POD_NAMESPACE MY_POD_IPS MY_SERVICE_NAME SERVICE NAMESPACE POD_NAME HOST HOSTNAME PORT REDIS_URL"
     environ = dict.fromkeys(

@@ -20,8 +20,7 @@ _TOO_OLD = "this node is older than 0.7, and can't import from Redis; upgrade th
 def run_redis_import(args: Namespace) -> int:
     """Returns the exit status. Raises WrongUsage."""
     if not names_server(args.file):
-        place = ", as its argument; --url names a node" if args.url else ""
-        raise WrongUsage(f"--check needs the URL of a Redis server, such as redis://:PASSWORD@HOST:6379{place}")
+        raise WrongUsage("--check needs the URL of a Redis server, such as redis://:PASSWORD@HOST:6379")
     try:
         with Server(parse_url(args.file)) as server:
             if args.check:

@@ -2,7 +2,7 @@
 `/map/<key>`.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from gossip import near_limit
@@ -56,7 +56,8 @@ _UNCHARGED_VALUE_BYTES = 2**20
 value, which may be replaced meanwhile, and then stays in memory for this response alone."""
 
 _COMMA = ord(",")
-_ABSENT_WITH_COMMA = with_warnings(["a comma is part of the key; for several keys, write k=<key>&k=<key>"], ABSENT)
+_ABSENT_LIST = with_warnings(["a comma is part of the key; for several keys, write k=<key>&k=<key>"], ABSENT)
+_ABSENT_PATTERN = with_warnings(["a * is part of the key; for the keys with a prefix, use /keys?prefix=<text>"], ABSENT)
 _CREATED = Response(201)
 _OVERWRITTEN = Response(204)
 
@@ -79,7 +80,12 @@ def read_values(services: ApiServices, request: Request) -> Response:
 
 
 def _absent(keys: Sequence[bytes]) -> Response:
-    return _ABSENT_WITH_COMMA if len(keys) == 1 and _COMMA in keys[0] else ABSENT
+    """Returns the 404 for keys without a value, with a warning if the only key looks like a list or a pattern."""
+    if len(keys) != 1:
+        return ABSENT
+    if _COMMA in keys[0]:
+        return _ABSENT_LIST
+    return _ABSENT_PATTERN if keys[0].endswith(b"*") else ABSENT
 
 
 def _lines(request: Request, found: Sequence[tuple[bytes, Entry]], has_memory: bool = False) -> list[bytes] | None:
@@ -283,11 +289,11 @@ def _refuse_update(parameters: Mapping[str, str]) -> None:
             raise HttpError(422, f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>")
 
 
-def _delete(
-    services: ApiServices, request: Request, keys: Collection[bytes], parameters: Mapping[str, str]
-) -> Response:
+def _delete(services: ApiServices, request: Request, keys: Sequence[bytes], parameters: Mapping[str, str]) -> Response:
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, DELETE, condition)
     return write.run(
-        lambda keyspace: keyspace.delete(keys, condition), keys, lambda deleted: Response(204) if deleted else ABSENT
+        lambda keyspace: keyspace.delete(keys, condition),
+        keys,
+        lambda deleted: Response(204) if deleted else _absent(keys),
     )

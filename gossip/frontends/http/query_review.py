@@ -17,6 +17,7 @@ from urllib.parse import quote
 from gossip.frontends.http.formats.parameters import decode
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
+from gossip.net.http.parser import RequestHead
 from gossip.spelling import fold, most_similar
 
 _OTHER_NAMES = {
@@ -36,6 +37,7 @@ _OTHER_NAMES = {
 """For some parameters, the folded names that other servers and our other routes have for them."""
 
 _CONDITIONS = ("nx", "xx", "cas", "ifabsent", "ifnotexists", "ifmatch", "ifnonematch", "prevexist", "prevvalue")
+_TTL_HEADERS = frozenset((b"ttl", b"x-ttl", b"x-ttl-seconds", b"x-expire", b"x-expires", b"x-expires-in", b"x-expiry"))
 _VALUES = ("v", "val", "value", "data", "body", "message")
 
 _find_names = re.compile(rb"(?:^|&)(format=[^&]*|[^&=]*=?)").findall
@@ -101,8 +103,16 @@ class QueryReviewer:
         self._cached_advice = lru_cache(maxsize=16)(self._advise)
         """A cache buster gives each request a new shape, and searching for a similar name would double its CPU."""
 
-    def review(self, query: bytes) -> Review | None:
-        """Returns None if each parameter counts as it is written."""
+    def review(self, head: RequestHead) -> Review | None:
+        """Returns None if each parameter counts as it is written, and no header is meant as the parameter `ttl`."""
+        review = self._review_query(head.query) if head.query else None
+        if "ttl" not in self._parameters or _TTL_HEADERS.isdisjoint(head.headers):
+            return review
+        corrections, problems = review or Review({}, [])
+        name = min(_TTL_HEADERS.intersection(head.headers)).decode()
+        return Review(corrections, [_problem(f"the header {shown(name)} is ignored; write ttl=<seconds>"), *problems])
+
+    def _review_query(self, query: bytes) -> Review | None:
         names = _find_names(query)
         distinct = {*names}
         is_plain = distinct <= self._plain and len(distinct) == len(names)

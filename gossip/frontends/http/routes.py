@@ -188,7 +188,7 @@ class Router:
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
         query = head.query
-        if query and reviewer and (review := reviewer.review(query)):
+        if reviewer and (review := reviewer.review(head)):
             endpoint, query = self._reviewed(route, endpoint, review), review.correct(query)
         return endpoint._replace(waits=True) if has_parameter(query, "wait") else endpoint
 

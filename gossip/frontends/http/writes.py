@@ -171,7 +171,7 @@ class _AwaitedWrite:
 
 def _with_acks(response: Response, acks: Acks) -> Response:
     """Returns a write's response with the number of acks in a header, and with status 202 if they are too few."""
-    if response is ABSENT:
+    if response.status == ABSENT.status:
         return response
     headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
     return Response(response.status if acks.is_enough else 202, response.body, response.content_type, headers)

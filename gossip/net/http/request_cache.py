@@ -25,9 +25,10 @@ _START = rb'[A-Z]+ (?=[!"$-~]* )((%b/[!"$->@-~]*)[!"$->@-~]*)\??([!"$-~]*)'
 the query. The lookahead checks the whole target first: a failure within the groups would backtrack in cubic time."""
 
 _blank_tracing = re.compile(
-    rb"\r\n(?i:x-|trace|baggage|b3|sentry-|uber-|request-|newrelic|elastic-)[0-9A-Za-z-]*:[ -~]*"
+    rb"\r\n(?i:x-(?!ttl|expir)|trace|baggage|b3|sentry-|uber-|request-|newrelic|elastic-)[0-9A-Za-z-]*:[ -~]*"
 ).subn
-"""Replaces each line with a tracing header, or an `X-` header, as proxies add. No endpoint reads these."""
+"""Replaces each line with a tracing header, or an `X-` header, as proxies add. No endpoint reads these. Headers
+such as `X-TTL` stay, because the router warns about them."""
 _BLANK_LINE = b"\r\nx-:"
 """The placeholder for such a line, so that the header still counts toward the limit on headers."""
 _blank_keys = re.compile(rb"(?<![^&])k=[^&]*").sub

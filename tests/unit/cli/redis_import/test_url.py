@@ -124,7 +124,8 @@ def test_any_text_is_parsed_or_refused():
         (["import", "redis://host", "-as3cret", "--pass=s3cret"], "unrecognized arguments: -a --pass;"),
         (["import", "--wait", "redis://:s3cret\\@host"], "<URL> must be a number of peers"),
         (["import", "--check=redis://:s3cret@host"], "ignored explicit argument <URL>"),
-        (["import", "--url=redis://:s3cret@host"], "<URL> is not the URL of a node"),
+        (["import", "--url=redis://:s3cret@host"], "--url names a node"),
+        (["get", "a", "--url=redis://:s3cret@host"], "<URL> is not the URL of a node"),
         (["import", "--skip_existing", "redis://:s3cret@host"], "the closest option is --skip-existing"),
         (["import", "--check", "redis://:s3cret@host", "--eviction-policy=allkeys-lru"], "so set EVICTION_POLICY;"),
         (["check", "redis://:s3cret@host"], "run `import --check URL`"),
@@ -152,3 +153,15 @@ def test_address_without_a_scheme_keeps_its_password_out_of_the_error(argument):
     _, _, errors = run(["import", argument], {})
     assert "it is no URL of a Redis server" in errors
     assert "hunter2" not in errors
+
+
+@pytest.mark.parametrize(
+    ("arguments", "advice"),
+    [
+        (["--url", "redis://host"], "give the Redis server as the argument: import redis://HOST"),
+        (["redis://host", "--dry-run"], "to import nothing, write --check"),
+    ],
+)
+def test_misplaced_url_or_guessed_option_gets_its_remedy(arguments, advice):
+    status, _, errors = run(["import", *arguments], {})
+    assert (status, advice in errors) == (2, True)

@@ -8,6 +8,7 @@ import pytest
 
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.net.http.request import Request
 from gossip.net.http.request_cache import RequestCache
 from gossip.net.http.response import StreamResponse
 from gossip.settings import SettingError
@@ -209,8 +210,20 @@ def test_pattern_or_list_of_keys_that_finds_nothing_gets_a_hint(api):
     for line in ("GET /keys?prefix=p*", "DELETE /keys?prefix=p*"):
         assert warnings(send(api, line)) == ["a prefix is no pattern; leave the * out"]
     assert warnings(api.get("/map?k=a,p/1")) == ["a comma is part of the key; for several keys, write k=<key>&k=<key>"]
+    response = api.delete("/map?k=p/*&wait=all")
+    warning = "a * is part of the key; for the keys with a prefix, use /keys?prefix=<text>"
+    assert (response.status, warnings(response)) == (404, [warning])
     api.put("/map?k=p*,q")
     assert warnings(api.get("/keys?prefix=p*")) == warnings(api.get("/map?k=p*,q")) == []
+
+
+def test_ttl_in_a_header_is_named_although_the_request_cache_drops_other_x_headers(api):
+    cache = RequestCache(api.route, WIDE, object, api.route.key_prefixes)
+    named = []
+    for header in (b"X-Trace", b"X-TTL"):
+        head, routing = cache.find(b"PUT /map/a HTTP/1.1\r\nHost: x\r\n%b: 60\r\nContent-Length: 1\r\n\r\n" % header)
+        named.append(warnings(routing.endpoint.answer(Request(head, received_body=b"1"))))
+    assert named == [[], ["the header 'x-ttl' is ignored; write ttl=<seconds>"]]
 
 
 def test_ignored_field_is_named(api, tmp_path):
