@@ -65,7 +65,7 @@ def compiled(node: RunningNode, packages: Path) -> Path:
     generators = packages / "node_modules" / ".bin"
     url = f"{node.url}/openapi.json"
     execute(str(generators / "openapi-typescript"), url, "--output=schema.d.ts", folder=packages)
-    execute(str(generators / "openapi-ts"), "--input", url, "--output", "hey-api", folder=packages)
+    execute(str(generators / "openapi-ts"), "--input", url, "--file", "hey-api.config.js", folder=packages)
     execute(str(generators / "tsc"), folder=packages)
     return packages / "out"
 

@@ -33,6 +33,8 @@ def before_call(context: schemathesis.HookContext, case: Any, kwargs: dict[str, 
         case.body, case.media_type = b'{"key": "imported", "value": "1"}\n', "application/octet-stream"
     # The limit on the length of a URL is no part of the document.
     is_too_long = len(urlencode({**case.path_parameters, **case.query}, doseq=True, errors="replace")) > MAX_QUERY_BYTES
+    if is_too_long and "prefix" in case.query:
+        case.query["prefix"] = KEY
     if is_too_long or rng.random() < 0.5:
         for parameters, name in ((case.path_parameters, "key"), (case.query, "k")):
             if name in parameters:
