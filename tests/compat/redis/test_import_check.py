@@ -176,6 +176,7 @@ def test_size_is_what_a_node_holds_after_the_import(source, policy):
 def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_size(source, is_full_run):
     sessions, store_bytes, advised = (250_000, "64Mi", "128Mi") if is_full_run else (1000, "256Ki", "64Mi")
     log_in_users(source[0], sessions)
+    source[0].config_resetstat(), log_in_users(source[0], 1)  # the bulk load says nothing about the rate of writes
     advice = f"does not fit with these settings; it fits with MAX_STORE_BYTES={advised}"
     assert source.check(MAX_STORE_BYTES=store_bytes) == (1, advice)
     assert source.check(MAX_STORE_BYTES=advised) == FITS

@@ -175,7 +175,7 @@ def _check_write_rate(facts: Facts) -> Iterator[Finding]:
     if rate > most:
         problem = f"each pod would need {rate / most:,.1f} cores, but a node uses one, for up to {most:,} per second"
         level = wrong if writes > most * _BURST_SECONDS else warning
-        yield level("writes", f"{average}: {problem}. Keep them on Redis, unless they were a bulk load")
+        yield level("writes", f"{average}: {problem}. Keep them on Redis; if they were a bulk load, check later")
         return
     millicores = next(
         math.ceil(low_cpu + (high_cpu - low_cpu) * (rate - low) / (high - low))
