@@ -15,7 +15,7 @@ def test_doctor_tells_a_firewall_from_a_node_that_is_down(network: Network) -> N
     network.drop(1, "-p tcp --dport 46747")
     report = doctor(network, 0)
     assert (report.status, report.lines[-1]) == (1, "2 things are wrong; 1 warning; no node runs here")
-    assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::; no node runs here"]
+    assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::"]
     assert report.about(f"peer {network.address(1)}:46747") == [
         f"wrong peer {network.address(1)}:46747: nothing answers there: the machine or pod is gone, or a firewall or "
         "network policy blocks the port"
