@@ -25,7 +25,7 @@ from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
 from gossip.store.store import Store
 from gossip.sync import compat
-from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.message_builder import MessageBuilder
 from gossip.sync.staleness import StalenessGuard
 from gossip.sync.wire.codec import (
@@ -329,7 +329,7 @@ class AntiEntropy:
             fingerprint=store.fingerprint(),
             max_value_bytes=store.limits.peer_value_bytes,
             leaving=store.draining,
-            starting=self._bootstrap.not_ready_reason() is not None,
+            starting=not self._bootstrap.is_ready,
             sync_window=sync_window,
             gc_watermark=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
             eviction_watermark=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),

@@ -41,7 +41,7 @@ from collections.abc import Callable
 
 from gossip.clock import MICROS, MonotonicSeconds, UnixMicros
 from gossip.store.store import Store
-from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.wire.messages import SyncWindow
 
 STALE_AFTER = 3 / 4

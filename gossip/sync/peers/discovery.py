@@ -276,6 +276,11 @@ def known_peers(fixed: Sequence[Address], discoveries: Sequence[AnyDiscovery]) -
     return known
 
 
+def search_seconds(discoveries: Sequence[AnyDiscovery], any_node_answers: bool) -> float:
+    """Returns the longest `Discovery.search_seconds` of the sources."""
+    return max((source.search_seconds(any_node_answers) for source in discoveries), default=0.0)
+
+
 class DnsUnavailable(Exception):
     """DNS lookups are impossible, because dnspython or a DNS server is missing. The exception's text says which."""
 

@@ -209,6 +209,11 @@ class NodeMeta(NamedTuple):
     """The IP address that the node advertises (MY_POD_IP), because a proxy or NAT may hide the source address. It is
     sent only in pings."""
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether the node has finished its bootstrap. A joining node has not, although it clears `starting`."""
+        return not (self.starting or self.joining)
+
 
 class KeyVersion(NamedTuple):
     """Timestamp and checksum of an entry: enough to tell whether another entry for the key is newer, older or equal."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from gossip.settings import SETTINGS, SettingError, Settings, load_settings
 from gossip.store.merge import PEER_ALLOWANCE
-from gossip.sync.bootstrap import STALL_TIMEOUT_SECONDS
+from gossip.sync.bootstrap.verdicts import STALL_TIMEOUT_SECONDS
 from tests.packaging.manifests.manifest import Document, Manifest
 
 Rule = Callable[[Manifest], Iterator[str]]

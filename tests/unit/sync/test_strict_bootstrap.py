@@ -6,7 +6,7 @@ import pytest
 
 from gossip.address import Address
 from gossip.store.merge import MergeResult
-from gossip.sync.bootstrap import Bootstrap
+from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.discovery import DnsDiscovery
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire.messages import (
@@ -34,9 +34,7 @@ class Case:
         self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
         self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
         self.starting: set[Address] = set()
-        self.bootstrap = Bootstrap(
-            self.peers, [self.dns], self.clock, strict=True, is_starting=self.starting.__contains__
-        )
+        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=True)
 
     def dns_lists(self, *addresses: Address) -> None:
         self.dns._look_up = lambda record_type: addresses
@@ -44,11 +42,12 @@ class Case:
 
     def fail(self, address: Address, fault: type[PeerFault]) -> None:
         self.peers.failed(address, fault.state, fault.refusal)
-        self.bootstrap.check_refusers()
+        self.bootstrap.on_starting_refusers(self.starting)
 
     def reason_after(self, seconds: float) -> str | None:
         self.clock.now += seconds
-        return self.bootstrap.not_ready_reason()
+        self.bootstrap.advance()
+        return self.bootstrap.not_ready_reason
 
 
 def test_single_replica_waits_until_dns_lists_it() -> None:
@@ -141,6 +140,7 @@ def test_node_with_the_map_tries_to_join_a_refusing_peer_for_a_minute(is_admitte
     case = Case()
     case.dns_lists(OWN, A, B)
     case.bootstrap.on_exchange(A, IN_SYNC)
+    case.bootstrap.advance()
     case.bootstrap.on_joined([A])
     case.fail(B, NotAdmitted)
     assert "refuses" in case.reason_after(0)

@@ -1,0 +1,124 @@
+"""The bootstrap's second phase: the node *joins* its peers, whose `wait=all` writes wait for it from then on.
+
+Invariants:
+
+- Acked writes are readable: writes between the copy and the join were acked without this node. So it syncs once more
+  after the join, and only then serves reads.
+- New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
+  a node that has the map from a leaving peer waits until discovery lists it: of two nodes that are each listed in their
+  own DNS answer, one finds the other.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+
+from gossip.address import Address
+from gossip.clock import MonotonicSeconds
+from gossip.sync.bootstrap.verdicts import STRICT
+from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
+from gossip.sync.peers.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
+from gossip.sync.peers.readiness import COPIED
+from gossip.sync.wire.messages import NodeMeta
+
+JOIN_SECONDS = 10.0
+"""Time limit of the join and of the sync after it. Both usually take milliseconds, or five seconds if a peer hangs."""
+
+UNREACHABLE_JOIN_SECONDS = 2.0
+"""Seconds for which a node keeps trying to join unreachable addresses. A network policy may admit a new pod to some
+peers later than to others."""
+
+
+@dataclass
+class Sources:
+    """The kinds of peers of which this node has got all entries."""
+
+    ready: bool = False
+    staying: bool = False
+    """A ready peer that is not leaving."""
+    leaving: bool = False
+
+    def add(self, peer: NodeMeta) -> None:
+        """Records that this node has all entries of a peer."""
+        self.ready |= peer.is_ready
+        self.staying |= peer.is_ready and not peer.leaving
+        self.leaving |= peer.leaving
+
+
+class Join:
+    """The state of one join. The caller holds the bootstrap's lock."""
+
+    def __init__(
+        self,
+        peers: Membership,
+        discoveries: Sequence[AnyDiscovery],
+        now: Callable[[], MonotonicSeconds],
+        strict: bool,
+        sources: Sources,
+        starting_refusers: Callable[[], Collection[Address]],
+    ) -> None:
+        self._peers = peers
+        self._discoveries = discoveries
+        self._now = now
+        self._strict = strict
+        self._sources = sources
+        self._starting_refusers = starting_refusers
+        self._began = now()
+        self._deadline = self._began + JOIN_SECONDS
+        self._joined: set[Address] = set()
+        self._unsynced: set[Address] = set()
+        """The joined peers whose writes from before the join this node may lack."""
+
+    # Questions
+
+    def awaits_discovery(self) -> str | None:
+        """Returns why the join can't end before discovery lists this node; None if it can."""
+        seconds = self._now() - self._began
+        if seconds >= DNS_LAG_SECONDS:
+            return None
+        for address, refusal in sorted(self._refusals().items()):
+            return f"the peer at {address} refuses this node: {refusal} {STRICT}"
+        has_only_leaving_sources = self._sources.leaving and not self._sources.staying
+        if has_only_leaving_sources and seconds < search_seconds(self._discoveries, self._peers.includes_self()):
+            return f"{COPIED} from a stopping peer, and is looking for other new nodes"
+        return None
+
+    def awaits_peers(self) -> str | None:
+        """Returns why the node must still join peers or sync with them; None if it is done, or out of time."""
+        if self._now() < self._deadline and (self._unsynced or self.unjoined_peers()):
+            return f"{COPIED}, and is joining its peers"
+        return None
+
+    def unjoined_peers(self) -> list[Address]:
+        """Returns the peers that this node must still join."""
+        peers = [*self._peers.awaited().values(), *self._refusals()]
+        if self._sources.ready and self._now() - self._began < UNREACHABLE_JOIN_SECONDS:
+            peers += self._peers.unreachable()
+        skipped = self._joined.union(self._starting_refusers())
+        unjoined = [address for address in dict.fromkeys(peers) if address not in skipped]
+        return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
+
+    def next_peer(self) -> Address | None:
+        """Returns a joined peer whose writes this node may lack, a healthy one if possible; None if there is none."""
+        return next((address for address in self._peers.best_first() if address in self._unsynced), None)
+
+    def _refusals(self) -> dict[Address, str]:
+        refusals = self._peers.refusals() if self._strict else {}
+        return {address: refusal for address, refusal in refusals.items() if address not in self._starting_refusers()}
+
+    # Events
+
+    def restart_timer(self) -> None:
+        """Makes `JOIN_SECONDS` count from now."""
+        self._deadline = self._now() + JOIN_SECONDS
+
+    def on_joined(self, peers: Collection[Address]) -> None:
+        """Records that these peers have answered this node's join."""
+        self._joined.update(peers)
+        self._unsynced.update(peers)
+
+    def on_synced(self, address: Address, peer: NodeMeta) -> None:
+        """Records that this node has all entries of a peer, from a sync that this node began."""
+        # A ready peer that stays has the writes of all peers. Any other peer vouches only for its own.
+        if (peer.is_ready and not peer.leaving) or not self._sources.ready:
+            self._unsynced.clear()
+        self._unsynced.discard(address)

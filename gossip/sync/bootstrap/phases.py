@@ -1,0 +1,226 @@
+"""The phases of a node's start. A new node's map is empty, so a client that read it would believe that no key exists.
+
+| phase | the node | next phase |
+| --- | --- | --- |
+| COPYING | syncs with its peers (`copying.py`) | JOINING, once it has the map or has given up |
+| JOINING | makes its peers' writes wait for it (`joining.py`) | READY |
+| READY | serves reads | COPYING, if it finds that it is stale (`gossip.sync.staleness`) |
+
+Invariant: only `advance` and `restart` change the phase. Events record, and questions change nothing. The gossip thread
+calls `advance` after each step. The node calls it each second, so that time limits hold while that thread is blocked.
+"""
+
+import logging
+import math
+import threading
+import time
+from collections.abc import Callable, Collection, Sequence
+from enum import Enum, auto
+
+from gossip.address import Address
+from gossip.clock import MonotonicSeconds
+from gossip.sync.bootstrap.copying import Copy, shortfall_of
+from gossip.sync.bootstrap.joining import Join, Sources
+from gossip.sync.peers.discovery import AnyDiscovery
+from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.read_gate import ReadGate
+from gossip.sync.wire.messages import NodeMeta, SyncResult
+
+REPORT_SECONDS = 2.0
+"""If the bootstrap takes longer than this, the node logs why it is not ready."""
+
+log = logging.getLogger("gossipcar.gossip")
+
+
+class Phase(Enum):
+    """How far a node's start has come."""
+
+    COPYING = auto()
+    JOINING = auto()
+    READY = auto()
+
+
+class Bootstrap:
+    """A node's phase, and the events that change it. Safe to use from any thread."""
+
+    phase: Phase
+    not_ready_reason: str | None
+    """What the node waits for, in words for clients and operators; None once it is READY."""
+    _logged_reason: str | None
+    _gave_up_because: str | None
+    """What the node was waiting for when a time limit ended the copy."""
+    _join: Join
+    """Exists from the phase JOINING on."""
+
+    def __init__(
+        self,
+        peers: Membership,
+        discoveries: Sequence[AnyDiscovery] = (),
+        now: Callable[[], MonotonicSeconds] = time.monotonic,
+        on_copied: Callable[[], object] = lambda: None,
+        strict: bool = False,
+    ) -> None:
+        """`on_copied` is called at the end of each copy, before any client reads. `strict` is BOOTSTRAP_POLICY."""
+        self._peers = peers
+        self._discoveries = discoveries
+        self._now = now
+        self._on_copied = on_copied
+        self.is_strict = strict
+        self._lock = threading.RLock()
+        self.round_is_due = threading.Event()
+        """Setting this event wakes the gossip thread, so that the next round starts at once."""
+        self.reads = ReadGate(lambda: self.not_ready_reason, now)
+        """The gate for clients' reads, which opens when the node is READY."""
+        self._begin_copying()
+        self.advance()
+
+    # Questions
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the phase is READY. Reads may still be held (`reads`)."""
+        return self.phase is Phase.READY
+
+    @property
+    def incomplete_reason(self) -> str | None:
+        """Why this ready node may lack entries of the peers that it knew at its start; None if it has copied their map,
+        at the start or later."""
+        with self._lock:
+            return next(iter(self._copy.shortfalls.values()), None) if self.is_ready else None
+
+    def is_searching(self) -> bool:
+        """Returns whether discovery's answers may predate this node, and so lack the nodes that started with it.
+
+        That is so until discovery lists this node. It may never do so, so a ready node stops expecting it after
+        `DNS_LAG_SECONDS`.
+        """
+        is_new = not self.is_ready or self._now() - self._began < DNS_LAG_SECONDS
+        return is_new and not self._peers.includes_self()
+
+    def next_peer(self) -> Address | None:
+        """Returns the peer with which the bootstrap should sync next; None if it needs none."""
+        with self._lock:
+            if self.phase is Phase.COPYING:
+                return self._copy.next_peer()
+            return self._join.next_peer() if self.phase is Phase.JOINING else None
+
+    def peers_to_join(self) -> list[Address]:
+        """Returns the peers that this node must still join; none unless the phase is JOINING."""
+        with self._lock:
+            return self._join.unjoined_peers() if self.phase is Phase.JOINING else []
+
+    # Transitions
+
+    def advance(self) -> None:
+        """Enters the next phases if their time has come, and updates `not_ready_reason`."""
+        with self._lock:
+            if self.phase is Phase.COPYING:
+                self._advance_copy()
+            if self.phase is Phase.JOINING:
+                self._advance_join()
+            self._log_wait()
+
+    def restart(self) -> None:
+        """Blocks reads and copies the map again, because this node may have missed deletes."""
+        with self._lock:
+            self._begin_copying()
+        self.round_is_due.set()
+
+    def _advance_copy(self) -> None:
+        if self._sources.ready:
+            self._begin_joining()
+            return
+        wait = self._copy.wait()
+        if wait.seconds == math.inf:
+            self._copy.restart_timer()  # so that the peers are asked again before a time limit ends the copy
+        if self._copy.idle_seconds < wait.seconds:
+            self.not_ready_reason = wait.reason
+        else:
+            self._copy.give_up(has_waited=wait.seconds > 0)
+            self._gave_up_because = wait.reason if wait.seconds else None
+            self._begin_joining()
+
+    def _advance_join(self) -> None:
+        if reason := self._join.awaits_discovery():
+            self._join.restart_timer()
+        if reason := reason or self._join.awaits_peers():
+            self.not_ready_reason = reason
+        else:
+            self._turn_ready()
+
+    def _begin_copying(self) -> None:
+        self._began = self._now()
+        self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self.is_strict), Sources()
+        self._logged_reason = self._gave_up_because = None
+        self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
+        self.reads.set_ready(False)
+
+    def _begin_joining(self) -> None:
+        self._on_copied()
+        self._join = Join(
+            self._peers,
+            self._discoveries,
+            self._now,
+            self.is_strict,
+            self._sources,
+            lambda: self._copy.starting_refusers,
+        )
+        self.phase = Phase.JOINING
+
+    def _turn_ready(self) -> None:
+        self.phase, self.not_ready_reason = Phase.READY, None
+        self.reads.set_ready(True)
+        if cause := (self._logged_reason and self._gave_up_because) or self.incomplete_reason:
+            log.warning("ready, but the map may be incomplete", extra={"because": cause})
+        elif self._logged_reason:
+            log.info("ready")
+
+    def _log_wait(self) -> None:
+        reason = self.not_ready_reason
+        if reason and reason != self._logged_reason and self._now() - self._began >= REPORT_SECONDS:
+            log.info("not ready yet", extra={"because": reason})
+            self._logged_reason = reason
+
+    # Events
+
+    def on_entries(self, address: Address, peer: NodeMeta, size: int) -> bool:
+        """Records that a peer has sent entries, after which the map has `size` bytes. Returns whether that is progress
+        of the bootstrap."""
+        with self._lock:
+            return not self.is_ready and self._copy.on_entries(address, peer, size)
+
+    def on_exchange(self, address: Address, result: SyncResult) -> None:
+        """Records a sync that this node began, and in which the peer answered each request."""
+        with self._lock:
+            peer, is_copying = result.peer, self.phase is Phase.COPYING
+            if is_copying:
+                self._copy.on_exchange(address, result)
+            if not (peer and (result.in_sync or result.complete)):
+                return
+            if not shortfall_of(address, result):
+                if address in self._copy.shortfalls or (peer.is_ready and not self.is_ready):
+                    self._copy.forget_shortfalls()
+            elif is_copying and self.is_strict:
+                return
+            if self.phase is Phase.JOINING:
+                self._join.on_synced(address, peer)
+            self._sources.add(peer)
+
+    def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
+        """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal."""
+        with self._lock:
+            if in_sync:
+                self._sources.add(peer)
+            if self._sources.ready and self.phase is Phase.COPYING:
+                self.round_is_due.set()
+
+    def on_starting_refusers(self, peers: Collection[Address]) -> None:
+        """Records which of the peers that refuse this node have no map."""
+        with self._lock:
+            self._copy.on_starting_refusers(peers)
+
+    def on_joined(self, peers: Collection[Address]) -> None:
+        """Records that these peers have answered this node's join."""
+        with self._lock:
+            if self.phase is Phase.JOINING:
+                self._join.on_joined(peers)

@@ -1,0 +1,128 @@
+"""Decides when a new node may stop copying, although no ready peer has given it the map. No I/O, and no state.
+
+Each listed address has one `Verdict`. The first row that matches says how long the node waits without progress:
+
+| verdicts | wait |
+| --- | --- |
+| with BOOTSTRAP_POLICY=strict: any REFUSES or STUCK | no limit |
+| any PENDING or SILENT, and no peer has answered yet | 10 s, or as long as a node searches that finds none |
+| any PENDING | 40 s |
+| more SILENT than there are new nodes: this one and the NO_MAP | 40 s |
+| any SILENT | 5 s |
+| more DEAD than NO_MAP | as the last row, but at least 10 s if discovery may be outdated |
+| otherwise | as long as discovery may find further peers |
+
+`_COUNTS_AS` says which row the other verdicts take.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+STALL_TIMEOUT_SECONDS = 40.0
+"""Seconds that a node waits without progress for a peer that may have the map. Kubernetes takes 30 s to restart a peer
+that hangs."""
+
+ANSWER_SECONDS = 10.0
+"""Seconds that a node waits at least for the first answer from any peer."""
+
+UNREACHABLE_TIMEOUT_SECONDS = 5.0
+"""Seconds that a node waits for silent addresses, once all peers that answer have turned out to be new, too."""
+
+STRICT = "(BOOTSTRAP_POLICY=strict)"
+"""Ends the reason for a wait that has no time limit."""
+
+
+class Verdict(Enum):
+    """What a new node knows about the map at one address."""
+
+    PENDING = auto()
+    """A node may run there: it was not asked yet, or is sending its entries, or hangs."""
+    SILENT = auto()
+    """Connection attempts get no response."""
+    DEAD = auto()
+    """The host refuses connections."""
+    GONE = auto()
+    """The node there belongs to another cluster, or has stopped."""
+    NO_MAP = auto()
+    """The node there has no more entries for this node."""
+    STARTING_REFUSER = auto()
+    """The node there refuses this node, but says that it has no map."""
+    REFUSES = auto()
+    """The node there refuses this node, and may have a map."""
+    STUCK = auto()
+    """The node there has a map, with entries that this node can't store."""
+
+
+_BLOCKING = (Verdict.REFUSES, Verdict.STUCK)
+
+_COUNTS_AS = {
+    # Two groups of new nodes may refuse each other. If the others count as silent, the larger group starts first.
+    True: {Verdict.STARTING_REFUSER: Verdict.SILENT},
+    False: {Verdict.STARTING_REFUSER: Verdict.PENDING, Verdict.REFUSES: Verdict.PENDING, Verdict.STUCK: Verdict.NO_MAP},
+}
+"""With and without the strict policy: the verdicts that have no row of their own, and whose row they take."""
+
+
+class Finding(NamedTuple):
+    """The verdict on one address."""
+
+    verdict: Verdict
+    cause: str = ""
+    """Why this node gets no map from there, for the operator; empty if nothing is known to be wrong."""
+
+
+class Situation(NamedTuple):
+    """What the decision depends on besides the verdicts."""
+
+    is_strict: bool
+    has_met_peer: bool
+    """Whether another node of the cluster has answered."""
+    has_entries: bool
+    """Whether a peer has sent entries."""
+    search_seconds: float
+    """How long discovery may still find further peers."""
+    lone_search_seconds: float
+    """What `search_seconds` would be if no node ran at the listed addresses, not even this one."""
+
+
+class Wait(NamedTuple):
+    """How long a node goes on copying without progress, and why."""
+
+    seconds: float
+    reason: str
+
+
+def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
+    """Returns the wait for the findings on all listed addresses, by the table above."""
+    causes = [cause for verdict, cause in findings if verdict in _BLOCKING]
+    if causes and situation.is_strict:
+        return Wait(math.inf, f"{causes[0]} {STRICT}")
+    counts_as = _COUNTS_AS[situation.is_strict]
+    return _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
+
+
+def _limited_wait(count: Counter[Verdict], situation: Situation) -> Wait:
+    pending, silent, new = count[Verdict.PENDING], count[Verdict.SILENT], count[Verdict.NO_MAP]
+    if (pending or silent) and not situation.has_met_peer:
+        # Even if discovery lists this node, a network policy may admit it to its peers late.
+        seconds = max(ANSWER_SECONDS, situation.lone_search_seconds)
+        return Wait(seconds, "this node needs a copy of the map, but its peers have not answered yet")
+    if pending and situation.has_entries:
+        return Wait(STALL_TIMEOUT_SECONDS, "this node is still copying the map from its peers")
+    if pending:
+        return Wait(STALL_TIMEOUT_SECONDS, "this node is asking its peers for the map")
+    if silent:
+        # In a rollout, the old pods usually outnumber the new ones, and a network policy may admit those late.
+        seconds = STALL_TIMEOUT_SECONDS if silent > new + 1 else UNREACHABLE_TIMEOUT_SECONDS
+        return Wait(seconds, "some of the known addresses do not answer, but a node there may have the map")
+    seconds = situation.search_seconds
+    if count[Verdict.DEAD] > new:
+        # Their nodes may be about to start, or a network policy may not admit this pod yet.
+        seconds = max(seconds, min(ANSWER_SECONDS, situation.lone_search_seconds))
+    if count:
+        reason = "this node is looking for peers, because none runs at the known addresses, which may be outdated"
+        return Wait(seconds, reason)
+    return Wait(seconds, "this node has just started and is still looking for peers")

@@ -1,0 +1,40 @@
+"""Each row of the table that says how long a new node waits for a map."""
+
+import math
+
+import pytest
+
+from gossip.sync.bootstrap.verdicts import Finding, Situation, Verdict, decide
+
+ALONE = Situation(is_strict=True, has_met_peer=False, has_entries=False, search_seconds=3, lone_search_seconds=33)
+MET = ALONE._replace(has_met_peer=True)
+LENIENT = MET._replace(is_strict=False)
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "situation", "seconds"),
+    [
+        ("REFUSES NO_MAP DEAD", MET, math.inf),
+        ("STUCK", MET, math.inf),
+        ("PENDING", ALONE, 33),
+        ("SILENT", ALONE._replace(lone_search_seconds=0), 10),
+        ("PENDING NO_MAP", MET, 40),
+        ("SILENT SILENT SILENT NO_MAP", MET, 40),
+        ("SILENT SILENT NO_MAP", MET, 5),
+        ("DEAD DEAD NO_MAP", MET, 10),
+        ("DEAD", ALONE._replace(search_seconds=0, lone_search_seconds=0), 0),
+        ("DEAD NO_MAP GONE", MET, 3),
+        ("", ALONE, 3),
+        ("STARTING_REFUSER NO_MAP", MET, 5),
+        ("STARTING_REFUSER NO_MAP", LENIENT, 40),
+        ("REFUSES NO_MAP", LENIENT, 40),
+        ("STUCK", LENIENT, 3),
+    ],
+)
+def test_wait_for_the_verdicts(verdicts, situation, seconds):
+    assert decide([Finding(Verdict[name]) for name in verdicts.split()], situation).seconds == seconds
+
+
+def test_wait_without_a_limit_names_its_cause_and_the_policy():
+    findings = [Finding(Verdict.DEAD), Finding(Verdict.REFUSES, "it says no")]
+    assert decide(findings, MET).reason == "it says no (BOOTSTRAP_POLICY=strict)"
