@@ -59,7 +59,7 @@ groups:
         # A network policy leaves open connections alone, so replication may work until the next rollout. But each
         # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
         expr: |
-          sum without (kind) (increase(gossipcar_faults_total{kind="peer not reachable"}[2m])) > 10
+          sum without (kind) (increase(gossipcar_faults_total{kind=~"peer not reachable|unexpected answer"}[2m])) > 10
             or up{instance=~".+:4674[78]"} == 0
             or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])
         for: 3m
@@ -67,7 +67,7 @@ groups:
           severity: critical
         annotations:
           summary: "Connections to or from {{ $labels.instance }} keep failing"
-          description: If a network policy blocks the peer port, the next rollout loses the map.
+          description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
           runbook_url: docs/runbook.md#gossipcarpeerportclosed
       - alert: GossipcarStartedWithoutMap
         # The metric stays at 1 if the peers never return, so the alert ends after an hour.

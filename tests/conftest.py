@@ -47,6 +47,8 @@ def pytest_collection() -> Iterator[None]:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.pluginmanager.hasplugin("xdist"):
         for item in items:
+            if item.get_closest_marker("independent"):
+                continue
             # One worker runs all tests that share a file's nodes, the Docker engine or the browser.
             group = next((name for name in ("engine", "chromium") if name in item.fixturenames), None)
             item.add_marker(pytest.mark.xdist_group(group or item.nodeid.partition("::")[0]))

@@ -122,7 +122,7 @@ class AntiEntropy:
         while again:
             started = self._store.clock.latest
             again = (yield from self._compare(self.opening_message(), result)) and not result.in_sync
-        if result.peer and (result.in_sync or result.complete):
+        if result.peer and result.is_finished:
             self.staleness.on_in_sync(result.peer.sync_window, started)
 
     def _hand_off(self, result: SyncResult) -> Generator[Message, Message, None]:

@@ -8,7 +8,6 @@ membership.
 import random
 import secrets
 import socket
-import ssl
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -24,21 +23,27 @@ from gossip.settings import Settings
 from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient, Reply
-from gossip.sync.wire.codec import MalformedMessage
+from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness, ask_readiness
+from gossip.sync.wire.codec import MalformedMessage, with_padding
 from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
     OTHER_CLUSTER_ADVICE,
     CertificateExpired,
     Message,
+    NobodyListens,
     NodeMeta,
     NotAdmitted,
     NotAuthenticated,
     OtherCluster,
     PeerFault,
     PeerRefused,
+    PeerTimedOut,
     SignatureRejected,
     TlsFailed,
+    TlsRequired,
+    UnexpectedAnswer,
 )
+from gossip.sync.wire.pool import get
 from gossip.sync.wire.transport import Transport
 
 if TYPE_CHECKING:
@@ -49,6 +54,8 @@ _DNS_FAILED = "check that the DNS servers run, and that network policies allow p
 
 _TIMEOUT_SECONDS = 2.0
 """Timeout, in seconds, for connecting to a peer and for its reply. A node uses the same timeout."""
+_LARGE_BYTES = 24 * 1024
+"""Size of a message that takes several full packets, also with jumbo frames."""
 _THREADS = 20
 _MAX_PEERS = 200
 """Maximum number of peers that the doctor contacts. In a larger cluster, it checks a random sample of this size."""
@@ -156,10 +163,11 @@ class PeerCheck:
         self._settings = settings
         self.credentials = load_credentials(settings)
         transport = Transport(MESSAGE_BUDGET, signer=self.credentials.signer, tls=self.credentials.client_tls)
+        self._dialer = transport.dialer
         self._client = PeerClient(Membership(list, (), random.Random()), transport, FaultReporter(), Metrics())
 
-    def contact(self, address: Address) -> Reply:
-        """Sends a peer a message that has only node metadata and no entries, and returns the reply.
+    def contact(self, address: Address, padding_bytes: int = 0) -> Reply:
+        """Sends a peer a message that has only node metadata and padding, and returns the reply.
 
         Raises PeerFault.
         """
@@ -173,7 +181,7 @@ class PeerCheck:
             max_value_bytes=0,
             leaving=False,
         )
-        return self._client.send(address, Message(sender), _TIMEOUT_SECONDS)
+        return self._client.send(address, with_padding(Message(sender), padding_bytes), _TIMEOUT_SECONDS)
 
     def check_all(self, addresses: Sequence[Address], local_node_id: int | None) -> Iterator[Finding]:
         """Checks the peers at `addresses` in parallel, and yields a line of the doctor's report for each.
@@ -208,7 +216,18 @@ class PeerCheck:
             return wrong(subject, self.explain(address, fault))
         if reply.message.sender.node_id == local_node_id:
             return ok(subject, "the node that runs here")
+        if self._loses_large_messages(address):
+            return wrong(subject, SMALL_MESSAGES_ONLY)
         return check_reply(subject, reply, self._settings)
+
+    def _loses_large_messages(self, address: Address) -> bool:
+        """Returns whether a large request to a peer times out, or a large response, for which its metrics stand in."""
+        try:
+            self.contact(address, _LARGE_BYTES)
+            get(self._dialer, address, "/metrics", _TIMEOUT_SECONDS, MESSAGE_BUDGET)
+        except (PeerFault, OSError, ValueError) as error:
+            return isinstance(error, (PeerTimedOut, TimeoutError))
+        return False
 
     def explain(self, address: Address, fault: PeerFault) -> str:
         """Returns a diagnosis, with advice, of the `fault` that occurred in contacting the program at `address`."""
@@ -218,6 +237,9 @@ class PeerCheck:
             )
         if isinstance(fault, CertificateExpired):
             return str(fault)
+        if isinstance(fault, TlsRequired):
+            settings = "PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA"
+            return f"it requires TLS, which is not set up here: set {settings} on all nodes"
         if isinstance(fault, TlsFailed):
             return (
                 "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, "
@@ -225,11 +247,12 @@ class PeerCheck:
             )
         if isinstance(fault, (PeerRefused, MalformedMessage)):
             return f"this is not the PEER_PORT of a node, or the node is too busy ({fault})"
-        if not self._settings.peer_tls_cert and _speaks_tls(address):
-            return (
-                "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all "
-                f"nodes ({fault})"
-            )
+        if isinstance(fault, UnexpectedAnswer):
+            return f"{fault}: check that this is a node's PEER_PORT, and allow it in the policy of your mesh or proxy"
+        if isinstance(fault, NobodyListens):
+            return f"{fault}: check that the node runs, and that no proxy denies the connection"
+        if isinstance(fault, PeerTimedOut) and ask_readiness(self._settings, address) is not Readiness.UNKNOWN:
+            return SMALL_MESSAGES_ONLY  # even a TLS handshake can be too large
         return f"a program listens there, but {fault}"
 
 
@@ -269,17 +292,3 @@ def connection_problem(address: Address) -> str | None:
     except OSError as error:
         return f"this address can't be reached ({error.strerror or error})"
     return None
-
-
-def _speaks_tls(address: Address) -> bool:
-    """Returns whether a TLS handshake with `address` succeeds.
-
-    The certificate is not verified, because no data is sent.
-    """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    try:
-        with socket.create_connection(address, _TIMEOUT_SECONDS) as plain, context.wrap_socket(plain):
-            return True
-    except OSError:
-        return False

@@ -3,27 +3,40 @@
 The copy ends as soon as the node is in sync with a ready peer. Either node may have begun that sync, and discovery need
 not have found all peers, because this one has the cluster's map. `verdicts.py` says when the copy ends otherwise.
 
-Invariant: while the map keeps growing, the copy has no time limit.
+Invariant: time limits count from the latest *progress*: the map has grown by `PROGRESS_BYTES`, or, with the strict
+policy, there was a sign of a map, or discovery couldn't tell whether peers exist.
 """
 
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 
 from gossip.address import Address
 from gossip.clock import MonotonicSeconds
-from gossip.sync.bootstrap.verdicts import STRICT, Finding, Situation, Verdict, Wait, decide
+from gossip.sync.bootstrap.verdicts import (
+    STALL_TIMEOUT_SECONDS,
+    STRICT,
+    Finding,
+    Situation,
+    Verdict,
+    Wait,
+    decide,
+    is_sign_of_map,
+    is_worth_asking,
+)
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
 from gossip.sync.peers.membership import Membership
-from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, State, SyncResult
+from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
+from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, PeerFault, State, SyncResult
 
 PROGRESS_BYTES = MESSAGE_BUDGET
 """Growth of the map that counts as progress: one full message. A peer with more to send fills its messages, so a peer
 that sends only an occasional key can't keep this node waiting."""
 
+LEAVING_CALLER_SECONDS = 5.0
+"""Seconds for which the request of a leaving peer is a sign of a map. Such a peer calls each second until it exits."""
+
 _LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "the release", "full": "MAX_STORE_BYTES"}
 """The setting or property to compare on both nodes, by the reason for which the store refuses a peer's entry."""
-
-_WORTH_ASKING = (Verdict.PENDING, Verdict.SILENT, Verdict.STARTING_REFUSER, Verdict.REFUSES)
 
 
 class Copy:
@@ -40,12 +53,13 @@ class Copy:
         self._next_progress_bytes = 0
         """The size at which the map has made progress again; 0 before the first entries arrive."""
         self._has_met_peer = False
-        self._exhausted: set[Address] = set()
-        """The peers that have no more entries for this node."""
+        self._called_until: MonotonicSeconds = -math.inf
+        """Until when the latest request of a peer with the map counts as a sign of it."""
+        self._findings: dict[Address, Finding] = {}
+        """What the latest sync with an address has shown. Without a finding, the address's state gives the verdict."""
+        self._asked_at: dict[Address, MonotonicSeconds] = {}
         self._source: Address | None = None
         """The last ready peer that has sent entries."""
-        self.starting_refusers: set[Address] = set()
-        """The peers that refuse this node, but have no map."""
         self.shortfalls: dict[Address, str] = {}
         """For each peer whose entries this node could not copy: the reason."""
 
@@ -53,23 +67,24 @@ class Copy:
 
     def wait(self) -> Wait:
         """Returns how long the node goes on copying without progress, and why."""
-        any_node_answers = self._has_met_peer or self._peers.includes_self()
-        for source in self._discoveries if self._strict else ():
-            if reason := source.blind_reason(any_node_answers):
-                return Wait(math.inf, f"{reason} {STRICT}")
+        if reason := self.blind_reason():
+            return Wait(math.inf, f"{reason} {STRICT}")
         situation = Situation(
             is_strict=self._strict,
             has_met_peer=self._has_met_peer,
             has_entries=self._next_progress_bytes > 0,
-            search_seconds=search_seconds(self._discoveries, any_node_answers),
+            is_called=self._now() < self._called_until,
+            search_seconds=search_seconds(self._discoveries, self._any_node_answers()),
             lone_search_seconds=search_seconds(self._discoveries, any_node_answers=False),
         )
         # The addresses are read last. Otherwise, a lookup that ends in between could end the copy although it has just
         # found a peer.
-        findings = [self._finding(address) for address in sorted(self._peers.known())]
-        wait = decide(findings, situation)
-        causes = [cause for verdict, cause in findings if verdict is Verdict.STARTING_REFUSER]
-        return wait._replace(reason=causes[0]) if causes and wait.seconds < math.inf else wait
+        return decide([self._finding(address) for address in sorted(self._peers.known())], situation)
+
+    def blind_reason(self) -> str | None:
+        """Returns why discovery can't tell whether peers exist; None if it can, or the policy is not strict."""
+        reasons = (source.blind_reason(self._any_node_answers()) for source in self._discoveries if self._strict)
+        return next(filter(None, reasons), None)
 
     @property
     def idle_seconds(self) -> float:
@@ -77,22 +92,31 @@ class Copy:
         return self._now() - self._last_progress
 
     def next_peer(self) -> Address | None:
-        """Returns a peer that may still have entries for this node, a healthy one if possible; None if none has."""
-        return next((at for at in self._peers.best_first() if self._finding(at).verdict in _WORTH_ASKING), None)
+        """Returns a peer that may still have entries for this node; None if none has.
+
+        Healthy peers come first. The others take turns, so that no verdict stays outdated.
+        """
+        peers = [at for at in self._peers.best_first() if is_worth_asking(self._finding(at).verdict, self._strict)]
+        return min(peers, key=self._turn, default=None)
+
+    def has_failed(self, address: Address) -> bool:
+        """Returns whether another sync with an address will probably bring as little as the last."""
+        return self._peers.failed_recently(address) or bool(self._finding(address).cause)
+
+    def _turn(self, address: Address) -> float:
+        return self._asked_at.get(address, -math.inf) if self.has_failed(address) else -math.inf
+
+    def _any_node_answers(self) -> bool:
+        return self._has_met_peer or self._peers.includes_self()
 
     def _finding(self, address: Address) -> Finding:
-        peer = self._peers[address]
-        if peer.refusal:
-            verdict = Verdict.STARTING_REFUSER if address in self.starting_refusers else Verdict.REFUSES
-            return Finding(verdict, f"the peer at {address} refuses this node: {peer.refusal}")
+        peer, finding = self._peers[address], self._findings.get(address)
+        if finding and finding.cause:
+            return finding
         if peer.is_dead_or_left and not peer.is_leaving:
-            is_new = peer.state is State.DEAD and address not in self._exhausted
-            return Finding(Verdict.DEAD if is_new else Verdict.GONE)
-        if address in self.shortfalls and peer.state is not State.UNREACHABLE:
-            return Finding(Verdict.STUCK, self.shortfalls[address])
-        if address in self._exhausted:
-            return Finding(Verdict.NO_MAP)
-        return Finding(Verdict.SILENT if peer.state is State.UNREACHABLE else Verdict.PENDING)
+            is_unknown = peer.state is State.DEAD and finding != Finding(Verdict.NO_MAP)
+            return Finding(Verdict.DEAD if is_unknown else Verdict.GONE)
+        return finding or Finding(Verdict.SILENT if peer.is_unreachable else Verdict.PENDING)
 
     # Events
 
@@ -101,8 +125,8 @@ class Copy:
         self._last_progress = self._now()
 
     def on_entries(self, address: Address, peer: NodeMeta, size: int) -> bool:
-        """Records that a peer has sent entries, after which the map has `size` bytes. Returns whether that is
-        progress."""
+        """Records that a peer has sent entries, after which the map has `size` bytes. Returns whether it has grown by
+        `PROGRESS_BYTES`."""
         self._has_met_peer = True
         if not peer.starting:
             self._source = address
@@ -113,20 +137,49 @@ class Copy:
         if not peer.starting:
             # Other new nodes copy from this peer, too. If it stops, only they may have its entries, so they are asked
             # again.
-            self._exhausted.clear()
+            self._findings = {at: each for at, each in self._findings.items() if each.verdict is not Verdict.NO_MAP}
+            self._record(address, Finding(Verdict.HAS_MAP))
         return True
 
     def on_exchange(self, address: Address, result: SyncResult) -> None:
         """Records a sync that this node began, and in which the peer answered each request."""
         self._has_met_peer = True
+        has_more = result.merged.applied and not result.is_finished
         if shortfall := shortfall_of(address, result):
             self.shortfalls[address] = shortfall
-        if result.in_sync or result.complete or not result.merged.applied:
-            self._exhausted.add(address)
+        if result.peer and result.peer.starting:
+            self._record(address, None if has_more else Finding(Verdict.NO_MAP))
+        elif has_more or (result.is_finished and not shortfall):
+            self._record(address, Finding(Verdict.HAS_MAP))
+        else:
+            cause = shortfall or f"the sync with the peer at {address} ends before this node has the whole map"
+            self._record(address, Finding(Verdict.STUCK, cause))
 
-    def on_starting_refusers(self, peers: Collection[Address]) -> None:
-        """Records which of the peers that refuse this node have no map."""
-        self.starting_refusers = {*peers}
+    def on_failure(self, address: Address, fault: PeerFault, readiness: Readiness) -> None:
+        """Records a failed sync that this node began, and what the address has said about its map afterwards."""
+        is_listed = self._peers[address].unlisted_since is None
+        if fault.refusal and (is_listed or readiness is Readiness.HAS_MAP):
+            verdict = Verdict.STARTING_REFUSER if readiness is Readiness.STARTING else Verdict.REFUSES
+            self._record(address, Finding(verdict, f"the peer at {address} refuses this node: {fault.refusal}"))
+        elif readiness is Readiness.HAS_MAP:
+            problem = SMALL_MESSAGES_ONLY if fault.is_timeout else fault
+            cause = f"this node can't copy the map of the peer at {address}: {problem}"
+            self._record(address, Finding(Verdict.HAS_MAP, cause))
+        elif self._findings.get(address) != Finding(Verdict.NO_MAP):
+            self._record(address, None)
+
+    def on_request(self, peer: NodeMeta) -> None:
+        """Records the request of a peer that has a map."""
+        seconds = LEAVING_CALLER_SECONDS if peer.leaving else STALL_TIMEOUT_SECONDS
+        self._called_until = max(self._called_until, self._now() + seconds)
+
+    def _record(self, address: Address, finding: Finding | None) -> None:
+        self._asked_at[address] = self._now()
+        self._findings.pop(address, None)
+        if finding:
+            self._findings[address] = finding
+            if self._strict and is_sign_of_map(finding.verdict):
+                self.restart_timer()
 
     def forget_shortfalls(self) -> None:
         """Records that this node has got the entries that it had missed."""
@@ -134,8 +187,8 @@ class Copy:
 
     def give_up(self, has_waited: bool) -> None:
         """Records whose maps this node lacks, as it ends the copy without the map of a ready peer."""
-        unasked: Collection[Address] = {*self._peers.known()} - self._exhausted - self.starting_refusers
-        missed = {address for address in unasked if has_waited and self._peers[address].state is not State.LEFT}
+        mapless = (Verdict.NO_MAP, Verdict.STARTING_REFUSER, Verdict.GONE)
+        missed = {at for at in self._peers.known() if has_waited and self._finding(at).verdict not in mapless}
         if self._source:
             missed.add(self._source)
         reasons = {address: f"the peer at {address} did not give this node its whole map" for address in sorted(missed)}

@@ -7,6 +7,7 @@ Invariants:
 - New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
   a node that has the map from a leaving peer waits until discovery lists it: of two nodes that are each listed in their
   own DNS answer, one finds the other.
+- Strangers delay nothing: the join skips an address that refuses this node for good.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -54,17 +55,17 @@ class Join:
         now: Callable[[], MonotonicSeconds],
         strict: bool,
         sources: Sources,
-        starting_refusers: Callable[[], Collection[Address]],
     ) -> None:
         self._peers = peers
         self._discoveries = discoveries
         self._now = now
         self._strict = strict
         self._sources = sources
-        self._starting_refusers = starting_refusers
         self._began = now()
         self._deadline = self._began + JOIN_SECONDS
         self._joined: set[Address] = set()
+        self._excused: set[Address] = set()
+        """The peers that don't admit this node yet, but are starting themselves. They will join this node."""
         self._unsynced: set[Address] = set()
         """The joined peers whose writes from before the join this node may lack."""
 
@@ -93,7 +94,7 @@ class Join:
         peers = [*self._peers.awaited().values(), *self._refusals()]
         if self._sources.ready and self._now() - self._began < UNREACHABLE_JOIN_SECONDS:
             peers += self._peers.unreachable()
-        skipped = self._joined.union(self._starting_refusers())
+        skipped = self._joined | self._excused
         unjoined = [address for address in dict.fromkeys(peers) if address not in skipped]
         return unjoined[: max(0, MAX_ANNOUNCED_PEERS - len(self._joined))]
 
@@ -102,8 +103,8 @@ class Join:
         return next((address for address in self._peers.best_first() if address in self._unsynced), None)
 
     def _refusals(self) -> dict[Address, str]:
-        refusals = self._peers.refusals() if self._strict else {}
-        return {address: refusal for address, refusal in refusals.items() if address not in self._starting_refusers()}
+        refusals = self._peers.passing_refusals() if self._strict else {}
+        return {address: refusal for address, refusal in refusals.items() if address not in self._excused}
 
     # Events
 
@@ -111,8 +112,9 @@ class Join:
         """Makes `JOIN_SECONDS` count from now."""
         self._deadline = self._now() + JOIN_SECONDS
 
-    def on_joined(self, peers: Collection[Address]) -> None:
-        """Records that these peers have answered this node's join."""
+    def on_joined(self, peers: Collection[Address], excused: Collection[Address]) -> None:
+        """Records that `peers` have answered this node's join, and that the `excused` need not."""
+        self._excused.update(excused)
         self._joined.update(peers)
         self._unsynced.update(peers)
 

@@ -11,7 +11,6 @@ calls `advance` after each step. The node calls it each second, so that time lim
 """
 
 import logging
-import math
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
@@ -23,8 +22,9 @@ from gossip.sync.bootstrap.copying import Copy, shortfall_of
 from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.peers.discovery import AnyDiscovery
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
-from gossip.sync.wire.messages import NodeMeta, SyncResult
+from gossip.sync.wire.messages import NodeMeta, PeerFault, SyncResult
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -65,7 +65,7 @@ class Bootstrap:
         self._discoveries = discoveries
         self._now = now
         self._on_copied = on_copied
-        self.is_strict = strict
+        self._strict = strict
         self._lock = threading.RLock()
         self.round_is_due = threading.Event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
@@ -104,6 +104,13 @@ class Bootstrap:
                 return self._copy.next_peer()
             return self._join.next_peer() if self.phase is Phase.JOINING else None
 
+    def has_failed(self, address: Address) -> bool:
+        """Returns whether another request to an address will probably bring as little as the last."""
+        with self._lock:
+            return (
+                self._copy.has_failed(address) if self.phase is Phase.COPYING else self._peers.failed_recently(address)
+            )
+
     def peers_to_join(self) -> list[Address]:
         """Returns the peers that this node must still join; none unless the phase is JOINING."""
         with self._lock:
@@ -130,9 +137,9 @@ class Bootstrap:
         if self._sources.ready:
             self._begin_joining()
             return
+        if self._copy.blind_reason():
+            self._copy.restart_timer()  # so that the peers have their time once discovery finds them
         wait = self._copy.wait()
-        if wait.seconds == math.inf:
-            self._copy.restart_timer()  # so that the peers are asked again before a time limit ends the copy
         if self._copy.idle_seconds < wait.seconds:
             self.not_ready_reason = wait.reason
         else:
@@ -150,21 +157,14 @@ class Bootstrap:
 
     def _begin_copying(self) -> None:
         self._began = self._now()
-        self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self.is_strict), Sources()
+        self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self._strict), Sources()
         self._logged_reason = self._gave_up_because = None
         self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
         self.reads.set_ready(False)
 
     def _begin_joining(self) -> None:
         self._on_copied()
-        self._join = Join(
-            self._peers,
-            self._discoveries,
-            self._now,
-            self.is_strict,
-            self._sources,
-            lambda: self._copy.starting_refusers,
-        )
+        self._join = Join(self._peers, self._discoveries, self._now, self._strict, self._sources)
         self.phase = Phase.JOINING
 
     def _turn_ready(self) -> None:
@@ -195,32 +195,35 @@ class Bootstrap:
             peer, is_copying = result.peer, self.phase is Phase.COPYING
             if is_copying:
                 self._copy.on_exchange(address, result)
-            if not (peer and (result.in_sync or result.complete)):
+            if not (peer and result.is_finished):
                 return
             if not shortfall_of(address, result):
                 if address in self._copy.shortfalls or (peer.is_ready and not self.is_ready):
                     self._copy.forget_shortfalls()
-            elif is_copying and self.is_strict:
+            elif is_copying and self._strict:
                 return
             if self.phase is Phase.JOINING:
                 self._join.on_synced(address, peer)
             self._sources.add(peer)
+
+    def on_failure(self, address: Address, fault: PeerFault, readiness: Readiness) -> None:
+        """Records a failed sync that this node began, and what the address has said about its map afterwards."""
+        with self._lock:
+            if self.phase is Phase.COPYING:
+                self._copy.on_failure(address, fault, readiness)
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal."""
         with self._lock:
             if in_sync:
                 self._sources.add(peer)
-            if self._sources.ready and self.phase is Phase.COPYING:
-                self.round_is_due.set()
+            if peer.is_ready and self.phase is Phase.COPYING:
+                self._copy.on_request(peer)
+                if in_sync:
+                    self.round_is_due.set()
 
-    def on_starting_refusers(self, peers: Collection[Address]) -> None:
-        """Records which of the peers that refuse this node have no map."""
-        with self._lock:
-            self._copy.on_starting_refusers(peers)
-
-    def on_joined(self, peers: Collection[Address]) -> None:
-        """Records that these peers have answered this node's join."""
+    def on_joined(self, peers: Collection[Address], excused: Collection[Address] = ()) -> None:
+        """Records that `peers` have answered this node's join, and that the `excused` need not."""
         with self._lock:
             if self.phase is Phase.JOINING:
-                self._join.on_joined(peers)
+                self._join.on_joined(peers, excused)

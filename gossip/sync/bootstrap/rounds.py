@@ -1,14 +1,15 @@
 """The requests of a node that is not ready. The gossip thread runs these rounds in place of its own."""
 
 from collections.abc import Callable
-from itertools import takewhile
+from functools import partial
 
 from gossip.address import Address
-from gossip.sync.bootstrap.phases import Bootstrap
+from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.readiness import Readiness
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.syncer import PROBE_SECONDS, REQUEST_SECONDS, Syncer
-from gossip.sync.wire.messages import State, SyncResult
+from gossip.sync.wire.messages import PeerFault, State, SyncResult
 
 MAX_INTERVAL_SECONDS = 1.0
 """Upper limit on the gossip interval during the bootstrap, which must retry failed peers before it gives them up."""
@@ -28,40 +29,50 @@ class BootstrapRounds:
         bootstrap: Bootstrap,
         syncer: Syncer,
         peers: Membership,
-        is_starting: Callable[[Address], bool] = lambda _: False,
+        ask_readiness: Callable[[Address], Readiness] = lambda _: Readiness.UNKNOWN,
     ) -> None:
-        """`is_starting` asks a peer that refuses this node whether it has no map yet, and may block."""
+        """`ask_readiness` asks the node at an address whether it has a map, and may block."""
         self._bootstrap = bootstrap
         self._syncer = syncer
         self._peers = peers
-        self._is_starting = is_starting
+        self._ask_readiness = ask_readiness
 
     def round(self) -> SyncResult | None:
         """Runs one round. Returns the result of its last sync; None if there is no peer or the sync failed."""
         bootstrap = self._bootstrap
         chosen = bootstrap.next_peer()
         address, timeout = chosen or self._peers.pick(), self._timeout(chosen) if chosen else REQUEST_SECONDS
-        result = self._syncer.sync(address, timeout) if address else None
+        result = self._syncer.sync(address, timeout, on_fault=partial(self._on_fault, address)) if address else None
         if address and result and result.peer and result.peer.leaving and not bootstrap.is_ready:
             # A leaving peer takes no writes, but its answer to a join names the other nodes that have copied its map.
             self._syncer.join([address])
-        if bootstrap.is_strict and not bootstrap.is_ready:
-            bootstrap.on_starting_refusers([*takewhile(self._is_starting, sorted(self._peers.refusals()))])
         bootstrap.advance()
         if unjoined := bootstrap.peers_to_join():
-            bootstrap.on_joined(self._syncer.join(unjoined))
+            self._join(unjoined)
             # One more sync fetches the writes that were acked before the peers knew of this node.
             if address and result:
                 result = self._syncer.sync(address, timeout)
             bootstrap.advance()
         return result
 
+    def _on_fault(self, address: Address, fault: PeerFault) -> None:
+        """Looks for a sign of a map at an address that has accepted the connection, but failed the sync."""
+        is_worth_asking = self._bootstrap.phase is Phase.COPYING and fault.state in (State.SUSPECT, State.REJECTED)
+        self._bootstrap.on_failure(
+            address, fault, self._ask_readiness(address) if is_worth_asking else Readiness.UNKNOWN
+        )
+
+    def _join(self, peers: list[Address]) -> None:
+        joined, refusers = self._syncer.join(peers), self._peers.passing_refusals()
+        excused = [peer for peer in peers if peer in refusers and self._ask_readiness(peer) is Readiness.STARTING]
+        self._bootstrap.on_joined(joined, excused)
+
     def delay(self, interval: float) -> float:
         """Returns the seconds until the next round, where a ready node would wait for `interval`."""
         if unjoined := self._bootstrap.peers_to_join():
             return JOIN_RETRY_SECONDS if all(map(self._peers.failed_recently, unjoined)) else FAST_RETRY_SECONDS
         address = self._bootstrap.next_peer()
-        is_retry = self._peers.failed_recently(address) if address else self._peers.known()
+        is_retry = self._bootstrap.has_failed(address) if address else self._peers.known()
         return min(interval, MAX_INTERVAL_SECONDS) if is_retry else FAST_RETRY_SECONDS
 
     def _timeout(self, address: Address) -> float:

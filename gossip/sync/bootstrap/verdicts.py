@@ -1,10 +1,13 @@
 """Decides when a new node may stop copying, although no ready peer has given it the map. No I/O, and no state.
 
+With BOOTSTRAP_POLICY=strict, a node starts without the map only if each listed address has itself said that it has none
+for this cluster, or gives no sign of a running node.
+
 Each listed address has one `Verdict`. The first row that matches says how long the node waits without progress:
 
 | verdicts | wait |
 | --- | --- |
-| with BOOTSTRAP_POLICY=strict: any REFUSES or STUCK | no limit |
+| strict: any HAS_MAP, STUCK or REFUSES, or a peer that has the map keeps calling | no limit |
 | any PENDING or SILENT, and no peer has answered yet | 10 s, or as long as a node searches that finds none |
 | any PENDING | 40 s |
 | more SILENT than there are new nodes: this one and the NO_MAP | 40 s |
@@ -32,36 +35,46 @@ UNREACHABLE_TIMEOUT_SECONDS = 5.0
 """Seconds that a node waits for silent addresses, once all peers that answer have turned out to be new, too."""
 
 STRICT = "(BOOTSTRAP_POLICY=strict)"
-"""Ends the reason for a wait that has no time limit."""
+"""Ends the reason for a wait that lasts until somebody removes its cause."""
+
+_COPYING = "this node is still copying the map from its peers"
+_CALLED = "a peer that has the map calls this node, but has not given it the whole map yet"
 
 
 class Verdict(Enum):
     """What a new node knows about the map at one address."""
 
     PENDING = auto()
-    """A node may run there: it was not asked yet, or is sending its entries, or hangs."""
+    """A node may run there: it was not asked yet, or is new and sending its entries, or hangs."""
     SILENT = auto()
-    """Connection attempts get no response."""
+    """Connection attempts get no response, or a proxy says that nobody listens."""
     DEAD = auto()
     """The host refuses connections."""
     GONE = auto()
-    """The node there belongs to another cluster, or has stopped."""
+    """The node there has said that it belongs to another cluster, or has stopped."""
     NO_MAP = auto()
-    """The node there has no more entries for this node."""
+    """The node there says that it is starting, and this node has all its entries."""
     STARTING_REFUSER = auto()
-    """The node there refuses this node, but says that it has no map."""
+    """The address refuses this node, but the node there says that it is starting."""
     REFUSES = auto()
-    """The node there refuses this node, and may have a map."""
+    """The address has given any other answer than a message."""
+    HAS_MAP = auto()
+    """The node there has a map, and the copy is under way or has failed."""
     STUCK = auto()
-    """The node there has a map, with entries that this node can't store."""
+    """The node there has a map, and a sync ends without it, for example because this node can't store it."""
 
 
-_BLOCKING = (Verdict.REFUSES, Verdict.STUCK)
+_BLOCKING = (Verdict.HAS_MAP, Verdict.STUCK, Verdict.REFUSES)
 
 _COUNTS_AS = {
     # Two groups of new nodes may refuse each other. If the others count as silent, the larger group starts first.
     True: {Verdict.STARTING_REFUSER: Verdict.SILENT},
-    False: {Verdict.STARTING_REFUSER: Verdict.PENDING, Verdict.REFUSES: Verdict.PENDING, Verdict.STUCK: Verdict.NO_MAP},
+    False: {
+        Verdict.STARTING_REFUSER: Verdict.PENDING,
+        Verdict.REFUSES: Verdict.PENDING,
+        Verdict.HAS_MAP: Verdict.PENDING,
+        Verdict.STUCK: Verdict.NO_MAP,
+    },
 }
 """With and without the strict policy: the verdicts that have no row of their own, and whose row they take."""
 
@@ -82,6 +95,8 @@ class Situation(NamedTuple):
     """Whether another node of the cluster has answered."""
     has_entries: bool
     """Whether a peer has sent entries."""
+    is_called: bool
+    """Whether a peer that has the map has lately sent a request. Its address may be unknown, or closed to this node."""
     search_seconds: float
     """How long discovery may still find further peers."""
     lone_search_seconds: float
@@ -95,13 +110,26 @@ class Wait(NamedTuple):
     reason: str
 
 
+def is_sign_of_map(verdict: Verdict) -> bool:
+    """Returns whether a verdict makes a strict node wait without a limit."""
+    return verdict in _BLOCKING
+
+
+def is_worth_asking(verdict: Verdict, is_strict: bool) -> bool:
+    """Returns whether a node waits for an address with this verdict, and so should sync with it."""
+    return _COUNTS_AS[is_strict].get(verdict, verdict) not in (Verdict.DEAD, Verdict.GONE, Verdict.NO_MAP)
+
+
 def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
     """Returns the wait for the findings on all listed addresses, by the table above."""
-    causes = [cause for verdict, cause in findings if verdict in _BLOCKING]
-    if causes and situation.is_strict:
-        return Wait(math.inf, f"{causes[0]} {STRICT}")
+    is_copying = Finding(Verdict.HAS_MAP) in findings
+    blocking = [cause for verdict, cause in findings if is_sign_of_map(verdict)]
+    if situation.is_strict and (blocking or situation.is_called):
+        return Wait(math.inf, _COPYING if is_copying else f"{blocking[0] if blocking else _CALLED} {STRICT}")
     counts_as = _COUNTS_AS[situation.is_strict]
-    return _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
+    wait = _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
+    causes = [cause for _, cause in findings if cause]
+    return wait._replace(reason=causes[0]) if causes and not is_copying else wait
 
 
 def _limited_wait(count: Counter[Verdict], situation: Situation) -> Wait:
@@ -111,7 +139,7 @@ def _limited_wait(count: Counter[Verdict], situation: Situation) -> Wait:
         seconds = max(ANSWER_SECONDS, situation.lone_search_seconds)
         return Wait(seconds, "this node needs a copy of the map, but its peers have not answered yet")
     if pending and situation.has_entries:
-        return Wait(STALL_TIMEOUT_SECONDS, "this node is still copying the map from its peers")
+        return Wait(STALL_TIMEOUT_SECONDS, _COPYING)
     if pending:
         return Wait(STALL_TIMEOUT_SECONDS, "this node is asking its peers for the map")
     if silent:

@@ -21,7 +21,7 @@ MAX_BACKOFF_SECONDS = 30.0
 MIN_WEIGHT = 1 / 16
 """The lowest probability, relative to a healthy peer, with which a failing peer is picked for a gossip round."""
 
-SUSPICION_TIMEOUT_SECONDS = {State.SUSPECT: 4.0, State.UNREACHABLE: 1.0}
+SUSPICION_TIMEOUT_SECONDS = {State.SUSPECT: 4.0, State.REJECTED: 1.0, State.UNREACHABLE: 1.0}
 """By state: how long requests to a peer must keep failing before writes stop waiting for it. One failure is not enough,
 because it may be a lost packet. The first request to a peer that hangs takes up to another second to fail."""
 
@@ -56,7 +56,7 @@ class Member(NamedTuple):
     unlisted_since: float | None = None
     """Since when discovery has not listed the address, in monotonic seconds; None while discovery lists it."""
     refusal: str = ""
-    """Why the node at the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
+    """Why the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
     is_leaving: bool = False
     """In the state LEFT: whether the node still runs, so that a new node can copy its map."""
     leaver_id: int | None = None
@@ -93,11 +93,10 @@ class Member(NamedTuple):
     def failed(self, state: State, now: float, refusal: str = "") -> "Member":
         """Returns the peer's membership record after a request failed at `now` (monotonic seconds).
 
-        `state` is the state that the kind of failure implies. `refusal` is the reason if a running node refused the
-        request, and otherwise empty.
+        `state` and `refusal` are those of the `PeerFault`.
         """
-        if self.state is State.LEFT and state in (State.UNREACHABLE, State.DEAD):
-            # A pod that has left first refuses connections and then becomes unreachable. It stays LEFT throughout.
+        if self.state is State.LEFT:
+            # The pod's proxy may outlive its node, and a stranger may get the address. Only a node can revive it.
             state = State.LEFT
         first = self.first_failure if self.failures else now
         return self._replace(
@@ -121,14 +120,18 @@ class Member(NamedTuple):
 
     @property
     def may_have_restarted(self) -> bool:
-        """Whether the address is suspect, dead or left: requests failed, but a new process may have started there
-        since."""
-        return self.state in (State.SUSPECT, State.DEAD, State.LEFT)
+        """Whether requests have failed although the host is there, so that a new process may have started since."""
+        return self.state in (State.SUSPECT, State.REJECTED, State.DEAD, State.LEFT)
 
     @property
     def is_probe_only(self) -> bool:
         """Whether the address is unreachable or has left, so that it gets only an occasional probe and no pushes."""
         return self.state in (State.UNREACHABLE, State.LEFT)
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether connection attempts get no response, or a proxy says that its own get none."""
+        return self.state is State.UNREACHABLE or (self.state is State.REJECTED and not self.refusal)
 
     @property
     def is_dead_or_left(self) -> bool:
@@ -138,9 +141,9 @@ class Member(NamedTuple):
     @property
     def is_awaited(self) -> bool:
         """Whether `wait=all` writes wait for an ack from this peer."""
-        if self.revivals > MAX_REVIVALS or (self.state is State.UNREACHABLE and self.node_id is None):
-            # An ack is unlikely in both cases: this peer can send to this node but keeps failing this node's requests
-            # (a one-way connection), or the address is unreachable and no node was ever identified there.
+        if self.revivals > MAX_REVIVALS:
+            return False  # a one-way connection: its messages arrive, but requests to it keep failing
+        if self.node_id is None and self.state in (State.UNREACHABLE, State.REJECTED):
             return False
         return not self.failures or self.last_failure - self.first_failure < SUSPICION_TIMEOUT_SECONDS.get(
             self.state, 0.0

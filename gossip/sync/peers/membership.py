@@ -7,12 +7,14 @@ Discovery introduces addresses. The latest evidence decides an address's state, 
 | none yet, or a message arrived after requests had failed | new | yes | yes | waits |
 | a node of this cluster answered | alive | yes | yes | waits |
 | it accepts connections, but a request failed | suspect | less often | after a backoff | waits for up to 5 s |
+| a proxy or a stranger turns requests away | rejected | less often | after a backoff | waits for up to 1 s |
 | connection attempts get no response | unreachable | probes only | no | waits for up to 1 s |
 | it refuses connections: no process listens there | dead | less often | after a backoff | doesn't wait |
 | its node is leaving, or belongs to another cluster | left | probes only | no | doesn't wait |
 
-Each gossip round probes one of the addresses that are unreachable or have left. Writes don't wait for an unreachable
-address at which no node is known. Peers in all states but left count towards the cluster size for `wait=majority`.
+Each gossip round probes one of the addresses that are unreachable or have left. No failed request ends the state left.
+Writes don't wait for a rejected or unreachable address at which no node is known. Peers in all states but left count
+towards the cluster size for `wait=majority`.
 
 An address is *unlisted* if discovery doesn't return it.
 
@@ -163,13 +165,19 @@ class Membership:
         """Returns the known addresses of the node with this ID; an empty list for None."""
         return [] if node_id is None else self._current_view().by_node.get(node_id, [])
 
-    def refusals(self) -> dict[Address, str]:
-        """Returns, by address, why each running node that refused this node's latest request did so."""
-        return {address: peer.refusal for address, peer in self._current_view().peers.items() if peer.refusal}
+    def passing_refusals(self) -> dict[Address, str]:
+        """Returns the cause for each peer that has refused the latest request, but will accept a later one."""
+        peers = self._current_view().peers
+        lasting = (State.REJECTED, State.LEFT)
+        return {address: peer.refusal for address, peer in peers.items() if peer.refusal and peer.state not in lasting}
 
     def unreachable(self) -> list[Address]:
-        """Returns the addresses at which connection attempts get no response."""
-        return [address for address, peer in self._current_view().peers.items() if peer.state is State.UNREACHABLE]
+        """Returns the addresses that the network or a proxy can't reach."""
+        return [address for address, peer in self._current_view().peers.items() if peer.is_unreachable]
+
+    def callers(self) -> dict[int | Address, Address]:
+        """Returns one address of each peer from which requests may come, by node ID; by address if that is unknown."""
+        return self._current_view().callers
 
     def includes_self(self) -> bool:
         """Returns whether discovery lists an address of this node itself."""
@@ -310,8 +318,7 @@ class Membership:
                 self._update_member(address, lambda peer: peer.answered(node_id, now))
 
     def failed(self, address: Address, state: State = State.SUSPECT, refusal: str = "") -> None:
-        """Records that a request to the address failed. `state` is the state that the kind of failure implies, and
-        `refusal` is the cause if a running node refused the request."""
+        """Records that a request to the address failed. `state` and `refusal` are those of the `PeerFault`."""
         self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal))
 
     def leaving(self, address: Address, node_id: int | None) -> None:
@@ -342,8 +349,8 @@ class Membership:
         if not at_host and not of_node:
             has_map = sender.joining or not sender.starting
             # An unknown sender is added to the peer list only if it needs pushes: not if it is still copying the map,
-            # is leaving, or only asks for this node's ID (such a request has `max_value_bytes` 0).
-            if has_map and not sender.leaving and sender.max_value_bytes:
+            # is leaving, or only asks for this node's ID.
+            if has_map and not (sender.leaving or sender.only_asks_id):
                 self._introduce(sender.node_id, host, again=sender.joining)
         sender_addresses = of_node or (at_host if len(at_host) == 1 else [])
         if sender.joining and not sender_addresses and (at_host or _hides_sender(host)):

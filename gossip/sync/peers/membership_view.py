@@ -83,6 +83,12 @@ class MembershipView:
         return _one_address_per_node(peers)
 
     @cached_property
+    def callers(self) -> dict[int | Address, Address]:
+        """One address of each peer that may be running, or has sent a message since its last answer."""
+        peers = {at: peer for at, peer in self.peers.items() if peer.revivals or not peer.is_dead_or_left}
+        return _one_address_per_node(peers)
+
+    @cached_property
     def size(self) -> int:
         """The number of peers that count for a majority."""
         return _count_nodes(self._counting)

@@ -20,6 +20,7 @@ from gossip.sync.wire.messages import (
     Message,
     NodeMeta,
     NotAdmitted,
+    OtherCluster,
     PeerDead,
     PeerFault,
     PeerIsSelf,
@@ -182,12 +183,12 @@ class PeerClient:
         if isinstance(fault, PeerIsSelf) or (began is not None and not self.is_evidence(address, fault, began)):
             return False
         peer = self.peers[address]
-        has_left = _has_left(peer, fault)
-        if has_left and peer.is_leaving and not isinstance(fault, PeerUnreachable):
-            # It may only be busy; it has gone once it accepts no connection.
+        has_left = peer.state is State.LEFT and not (fault.refusal or isinstance(fault, OtherCluster))
+        if has_left and peer.is_leaving and fault.state not in (State.DEAD, State.UNREACHABLE):
+            # It may only be busy; it has gone once its address accepts no connection.
             self.peers.leaving(address, peer.leaver_id)
         else:
-            self.peers.failed(address, State.LEFT if has_left else fault.state, fault.refusal)
+            self.peers.failed(address, fault.state, fault.refusal)
         if has_left or _may_be_starting(peer, fault):
             if isinstance(fault, NotAdmitted):
                 faults_log.info("peer does not admit this node yet", extra={"error": str(fault)})
@@ -196,12 +197,6 @@ class PeerClient:
             return False
         self.faults.report(fault.kind, str(fault))
         return True
-
-
-def _has_left(peer: Member, fault: PeerFault) -> bool:
-    """Returns whether a request failed because the peer has stopped, as it had announced: the connection broke or could
-    not be made. `peer` is the membership record from before the failure."""
-    return peer.state is State.LEFT and (isinstance(fault, PeerUnreachable) or fault.kind == PeerFault.kind)
 
 
 def _may_be_starting(peer: Member, fault: PeerFault) -> bool:

@@ -1,14 +1,17 @@
 """Asks a peer's readiness endpoint whether the peer has a map. The endpoint needs neither a secret nor a certificate,
-so it also answers a node that the peer refuses."""
+and its answer fits into one packet. So it may answer although each sync fails."""
 
-import time
+import re
 from contextlib import suppress
+from enum import Enum, auto
 
 from gossip.address import Address
+from gossip.settings import DEFAULT_HEALTH_PORT, Settings
 from gossip.sync.wire.dialer import Dialer
+from gossip.sync.wire.faults import BUSY
 from gossip.sync.wire.http_heads import MAX_ERROR_BYTES
 from gossip.sync.wire.messages import PeerFault
-from gossip.sync.wire.pool import PeerConnection
+from gossip.sync.wire.pool import get
 
 STOPPING = "this node is stopping"
 """The text of a stopping node's 503. Such a node is unready, but still has its map. All releases send this text."""
@@ -16,28 +19,35 @@ STOPPING = "this node is stopping"
 COPIED = "this node has copied the map"
 """How the text of the 503 begins while a new node has the map, but still joins its peers."""
 
+_STARTING = re.compile("this node|known addresses|no peer has been found")
+"""Is found in each other reason for which a node of any release is not ready."""
+
+SMALL_MESSAGES_ONLY = "only small messages pass, and large ones time out; check the network's MTU, and the peer's CPU"
+"""The diagnosis for a peer that answers a small request, but not a large one."""
+
 _TIMEOUT_SECONDS = 0.5
 
 
-def is_starting(peer: Address, health_port: int) -> bool:
-    """Returns whether the node at `peer` says that it has not copied a map yet; False if it can't be asked.
+class Readiness(Enum):
+    """What a node says about its map."""
 
-    A node with TLS answers on `health_port`, and other nodes on their peer port. Blocks for about a second at most.
-    """
-    for address in (peer, peer._replace(port=health_port)):
+    HAS_MAP = auto()
+    STARTING = auto()
+    UNKNOWN = auto()
+    """No node has answered."""
+
+
+def ask_readiness(settings: Settings, peer: Address) -> Readiness:
+    """Returns what the node at `peer` says, on its peer port or, with TLS, on its health port. Blocks for up to 2 s."""
+    addresses = [peer]
+    if peer.port == settings.default_peer_port:  # otherwise nodes may share a host, and the health port be another's
+        addresses.append(peer._replace(port=settings.health_port or DEFAULT_HEALTH_PORT))
+    for address in addresses:
         with suppress(PeerFault, OSError, ValueError):
-            status, text = _ask(address)
-            return status == 503 and not text.startswith((STOPPING, COPIED))
-    return False
-
-
-def _ask(address: Address) -> tuple[int, str]:
-    """Returns the status and the text of the readiness endpoint. Raises PeerFault, OSError or ValueError."""
-    deadline = time.monotonic() + _TIMEOUT_SECONDS
-    request = f"GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n".encode()
-    connection = PeerConnection(address, Dialer().connect(address, _TIMEOUT_SECONDS))
-    try:
-        head, body = connection.request(request, deadline, MAX_ERROR_BYTES)
-    finally:
-        connection.close()
-    return head.status, body.decode(errors="replace")
+            head, body = get(Dialer(), address, "/readyz", _TIMEOUT_SECONDS, MAX_ERROR_BYTES)
+            text = body.decode(errors="replace")
+            if head.has_node_text and (head.status == 200 or text.startswith((STOPPING, COPIED))):
+                return Readiness.HAS_MAP
+            if head.has_node_text and head.status == 503 and _STARTING.search(text) and BUSY not in text:
+                return Readiness.STARTING
+    return Readiness.UNKNOWN

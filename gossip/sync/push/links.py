@@ -31,10 +31,11 @@ from gossip.sync import compat
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.wire import codec
+from gossip.sync.wire.faults import error_fault
 from gossip.sync.wire.link import Link, OnAck, Push
 from gossip.sync.wire.messages import Message, PeerFault
 from gossip.sync.wire.pool import IDLE_SECONDS
-from gossip.sync.wire.transport import Transport, response_fault
+from gossip.sync.wire.transport import Transport
 
 MAX_LINKS = 64
 """Maximum open links, one per peer. With more peers, a write for all of them has to reconnect."""
@@ -274,7 +275,7 @@ class Links:
             self._reconnect(link)
         else:
             self._disconnect(link)
-            self._on_fault(link, response_fault(link.address, error), link.waiting_since)
+            self._on_fault(link, error_fault(link.address, error), link.waiting_since)
 
     def _on_fault(self, link: Link, fault: PeerFault, began: MonotonicSeconds) -> None:
         """Fails the pushes of a link that has no socket, or sends them again if the fault is no evidence."""
@@ -296,7 +297,7 @@ class Links:
             is_overdue = not link.is_idle
             self._disconnect(link)
             if is_overdue:
-                self._on_fault(link, response_fault(link.address, TimeoutError("timed out")), link.waiting_since)
+                self._on_fault(link, error_fault(link.address, TimeoutError("timed out")), link.waiting_since)
             else:
                 self._remove(link)
 

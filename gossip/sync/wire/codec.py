@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
 from ipaddress import IPv6Address
+from random import randbytes
 from typing import NamedTuple
 
 from gossip.store.entries.entry import Entry, entry_size, new_entry
@@ -30,6 +31,7 @@ from gossip.sync.wire.messages import (
     Newcomer,
     NodeMeta,
     PeerFault,
+    State,
     SyncWindow,
 )
 
@@ -40,7 +42,7 @@ MAX_ITEMS = 131_072
 """Limit on the number of sections and items (entries, keys, digests and other records) in one message. A valid message
 of 512 KiB never has more, but 10 kB of compressed data could hold a million items, and each item costs CPU time."""
 
-_MAGIC = b"GC"
+MAGIC = b"GC"
 _HEADER = struct.Struct(">2sBBQQQQQIB")
 """Binary layout of the fixed start of each message between nodes; the class `_Header` names its fields. The cluster's
 name follows it."""
@@ -58,7 +60,7 @@ _SECTION = struct.Struct(">BI")
 # requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
-_TAG_HOST, _TAG_ATOMIC = 12, 13
+_TAG_HOST, _TAG_ATOMIC, _TAG_PADDING = 12, 13, 255
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -109,12 +111,16 @@ class MalformedMessage(PeerFault):
     """The bytes from a peer violate the wire format or one of its limits."""
 
     kind = "malformed message"
+    state = State.REJECTED
+    refusal = "its answer is no valid message, which the log has under `malformed message`"
 
 
 class UnknownVersion(PeerFault):
     """The message is of a protocol version that this node doesn't know."""
 
     kind = "unknown protocol version"
+    state = State.REJECTED
+    refusal = "it speaks a later version of the peer protocol; run the same release in all pods"
 
 
 def entries_bytes(entries: Iterable[tuple[bytes, Entry]]) -> int:
@@ -196,7 +202,7 @@ def _encode_metadata(
     )
     cluster = sender.cluster.encode()
     header = _HEADER.pack(
-        _MAGIC,
+        MAGIC,
         VERSION,
         flags,
         sender.node_id,
@@ -229,6 +235,11 @@ def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]]) -> by
     """Returns an encoded ack with the encoded vote on an atomic command, and the entries that go with the vote."""
     ack += _SECTION.pack(_TAG_ATOMIC, len(vote)) + vote
     return b"".join((ack, *_section(_TAG_ENTRIES, _encode_entries(entries)))) if entries else ack
+
+
+def with_padding(message: Message, size: int) -> Message:
+    """Returns a copy of a message with `size` more bytes, which don't compress, and which its receiver skips."""
+    return replace(message, encoded=b"".join((encode(message), *_section(_TAG_PADDING, [randbytes(size)]))))
 
 
 def _section(tag: int, content: list[bytes]) -> list[bytes]:
@@ -345,7 +356,7 @@ def _decode(data: bytes) -> Message:
     if len(data) < _HEADER.size:
         raise _size_error(len(data), _HEADER.size)
     header = _Header._make(_HEADER.unpack_from(data))
-    if header.magic != _MAGIC:
+    if header.magic != MAGIC:
         raise MalformedMessage("this is not a Gossipcar message")
     if header.version != VERSION:
         raise UnknownVersion(f"protocol version {header.version} is not supported; this node uses version {VERSION}")

@@ -12,14 +12,8 @@ from collections.abc import Callable
 
 from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.sync.wire.messages import (
-    CertificateExpired,
-    PeerDead,
-    PeerNoResponse,
-    PeerTimedOut,
-    PeerUnreachable,
-    TlsFailed,
-)
+from gossip.sync.wire.faults import error_fault
+from gossip.sync.wire.messages import PeerDead, PeerNoResponse, PeerTimedOut, PeerUnreachable
 
 RETRY_ROUND_TRIPS, MIN_RETRY_SECONDS = 3, 0.05
 """The timeout of the first attempt to connect: in RTTs, and its minimum in seconds. A second attempt gets the remaining
@@ -85,12 +79,10 @@ class Dialer:
             connected.settimeout(timeout + self.round_trips.network_seconds(address))
             try:
                 connected = self._tls().wrap_socket(connected)
-            except ssl.SSLError as error:
-                raise tls_fault(address, error) from None
             except TimeoutError:
                 raise PeerTimedOut(f"{address} has not finished the TLS handshake in time") from None
             except OSError as error:
-                raise PeerUnreachable(f"{address} is not reachable: {error}") from None
+                raise error_fault(address, error) from None
         connected.setblocking(False)
         return connected
 
@@ -122,12 +114,12 @@ def _fault_of(error: OSError | UnicodeError) -> type[PeerUnreachable]:
     return PeerNoResponse if is_silent else PeerUnreachable
 
 
-def tls_fault(address: Address, error: ssl.SSLError) -> TlsFailed:
-    """Returns the fault for a TLS error. If a certificate has expired, its text says on which node."""
-    if "alert certificate expired" in str(error):  # a TLS alert comes from the peer, so our certificate has expired
-        return CertificateExpired(
-            f"{address} says that this node's certificate has expired: renew PEER_TLS_CERT ({error})"
-        )
-    if "certificate has expired" in str(error):
-        return CertificateExpired(f"the certificate of {address} has expired: renew PEER_TLS_CERT there ({error})")
-    return TlsFailed(f"TLS with {address} failed: {error}")
+def speaks_tls(address: Address, timeout: float) -> bool:
+    """Returns whether a TLS handshake with `address` succeeds. No data is sent, so the certificate isn't verified."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with socket.create_connection(address, timeout) as plain, context.wrap_socket(plain):
+            return True
+    except OSError:
+        return False

@@ -4,6 +4,7 @@ import re
 from typing import NamedTuple
 
 from gossip.address import Address
+from gossip.net.http.response import TEXT
 from gossip.security.signing import SIGNATURE_HEADER
 from gossip.sync.wire.codec import CONTENT_ENCODING, CONTENT_TYPE
 
@@ -38,6 +39,13 @@ class ResponseHead(NamedTuple):
     """Whether the peer says that it accepts compressed requests."""
     signature: str
     """The value of the signature header; empty if there is none."""
+    content_type: str = ""
+    """The Content-Type; empty if there is none, or it is that of a message."""
+
+    @property
+    def has_node_text(self) -> bool:
+        """Whether the Content-Type is that of a node's texts, as all releases spell it. Proxies use others."""
+        return self.content_type == TEXT
 
 
 def encode_head(address: Address, length: int, coding: str = "", signature: str = "", claim: str = "") -> bytes:
@@ -86,6 +94,8 @@ def parse_head(received: bytes | bytearray) -> ResponseHead | None:
     if usual := _match_usual_response(received):
         signature, length = usual.groups(b"")
         return ResponseHead(200, usual.end(), int(length), True, "", True, signature.decode())
+    if not b"HTTP/".startswith(received[:5]):
+        raise ValueError("it isn't HTTP/1.1")
     end = received.find(b"\r\n\r\n", 0, _MAX_HEAD_BYTES + 4)
     if end >= 0:
         return _parse_any_head(received[:end].decode("latin-1"))
@@ -104,7 +114,7 @@ def _parse_any_head(head: str) -> ResponseHead:
         name, _, value = line.partition(":")
         name = name.lower()
         headers[name] = f"{headers[name]},{value.strip()}" if name in headers else value.strip()
-    length = headers.get("content-length", "")
+    length, content_type = headers.get("content-length", ""), headers.get("content-type", "")
     return ResponseHead(
         status=int(match[2]),
         size=len(head) + 4,
@@ -113,6 +123,7 @@ def _parse_any_head(head: str) -> ResponseHead:
         coding=headers.get("content-encoding", "").lower(),
         accepts_compression=CONTENT_ENCODING in headers.get("accept-encoding", ""),
         signature=headers.get(SIGNATURE_HEADER.lower(), ""),
+        content_type="" if content_type.startswith(CONTENT_TYPE) else content_type,
     )
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
+from gossip.address import Address
 from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.table import StoreLimits
@@ -26,6 +27,8 @@ class State(Enum):
     """A node of this cluster answered the latest request."""
     SUSPECT = "failing"
     """The address accepts connections, but the latest request failed."""
+    REJECTED = "rejecting"
+    """Something there turns this node away: a proxy, another program, or a node with other credentials."""
     UNREACHABLE = "silent"
     """Connection attempts get no response, not even a refusal."""
     DEAD = "stopped"
@@ -42,8 +45,8 @@ class PeerFault(Exception):
     state = State.SUSPECT
     """The membership state that the peer's address gets after this fault."""
     refusal = ""
-    """The cause, for the operator, if this exception means that a node runs at the peer's address but won't work with
-    this node; otherwise empty."""
+    """The cause, for the operator, if something has answered at the address, so that a node with the map may run there.
+    Empty if the failure is no sign of a running node."""
     is_timeout = False
     """Whether nothing came back in time, so that the peer may only be slow."""
 
@@ -73,10 +76,39 @@ class PeerDead(PeerUnreachable):
     state = State.DEAD
 
 
+class NobodyListens(PeerUnreachable):
+    """The connection was accepted, and then closed or answered with 502 to 504, as by a proxy whose node is down."""
+
+    state = State.REJECTED
+
+
+class UnexpectedAnswer(PeerFault):
+    """Something other than a node has answered, such as a proxy whose policy denies this node."""
+
+    kind = "unexpected answer"
+    state = State.REJECTED
+
+    def __init__(self, address: Address, answer: str) -> None:
+        """`answer` describes the answer, such as `403: access denied`."""
+        super().__init__(f"a proxy or another program at {address} answered {answer}")
+        self.refusal = (
+            f"a proxy or another program answered {answer}; allow port {address.port} between the pods in the policy "
+            "of your mesh or proxy, or set BOOTSTRAP_POLICY=best-effort to start without the map"
+        )
+
+
 class PeerRefused(PeerFault):
     """The peer answered with an error."""
 
     kind = "peer refused"
+    state = State.REJECTED
+    refusal = "it answers with an error, which the log has under `peer refused`"
+
+
+class PeerBusy(PeerRefused):
+    """The peer answered with an error that will pass, for example because it is at a limit."""
+
+    state = State.SUSPECT
 
 
 NOT_ADMITTED = "discovery does not list the sender (PEER_ADMISSION=discovered)"
@@ -84,11 +116,14 @@ NOT_ADMITTED = "discovery does not list the sender (PEER_ADMISSION=discovered)"
 of a proxy."""
 
 
-class NotAdmitted(PeerRefused):
+class NotAdmitted(PeerBusy):
     """The peer admits only the nodes that its discovery lists, and this node is not among them yet."""
 
     refusal = "its discovery does not list this node yet (PEER_ADMISSION)"
 
+
+OTHER_CLUSTER = "this node belongs to another cluster"
+"""The text of the 403 response to a node of another cluster. It tells that response from the 403 of a proxy."""
 
 OTHER_CLUSTER_ADVICE = (
     "to keep the maps apart, give each application its own Service or PEERS; to share one, use the same CLUSTER_NAME"
@@ -105,6 +140,7 @@ class OtherCluster(PeerFault):
 class NotAuthenticated(PeerFault):
     """The peer's answer has no valid signature."""
 
+    state = State.REJECTED
     refusal = "it lacks this node's secret; add a first secret with PEER_SECRET_MODE=permissive"
 
     def __init__(self, kind: str, message: str) -> None:
@@ -122,7 +158,14 @@ class TlsFailed(PeerFault):
     """The TLS handshake failed: a certificate isn't trusted, or one side doesn't speak TLS."""
 
     kind = "TLS failed"
+    state = State.REJECTED
     refusal = "TLS fails; compare PEER_TLS_CERT and PEER_TLS_CA"
+
+
+class TlsRequired(TlsFailed):
+    """The peer speaks TLS, and this node doesn't."""
+
+    refusal = "it requires TLS; set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, or see docs/tls.md#move-to-tls"
 
 
 class CertificateExpired(TlsFailed):
@@ -208,6 +251,11 @@ class NodeMeta(NamedTuple):
     host: str = ""
     """The IP address that the node advertises (MY_POD_IP), because a proxy or NAT may hide the source address. It is
     sent only in pings."""
+
+    @property
+    def only_asks_id(self) -> bool:
+        """Whether the message only checks who answers, as the doctor's does. Its flags then say nothing."""
+        return not self.max_value_bytes
 
     @property
     def is_ready(self) -> bool:
@@ -322,6 +370,11 @@ class SyncResult:
     """Number of entries not sent because their values exceed the peer's size limit."""
     merged: MergeResult = field(default_factory=MergeResult)
     """How many of the peer's entries this node applied, and how many it refused."""
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the peer has sent all entries that this node lacked. This node may have refused some."""
+        return self.in_sync or self.complete
 
     @property
     def transferred(self) -> int:

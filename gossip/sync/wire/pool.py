@@ -13,10 +13,12 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from typing import TypeVar
 
 from gossip.address import Address
 from gossip.net.body import receive_body
+from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.http_heads import ResponseHead, body_length, parse_head
 from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, SECONDS_PER_BYTE
 from gossip.sync.wire.sockets import READ, WRITE, ready_sockets
@@ -137,7 +139,7 @@ class PeerConnection:
     def _receive_into(self, missing: memoryview) -> int:
         count = self._call(self._socket.recv_into, missing, READ)
         if not count:
-            raise ValueError(f"it ends {len(missing)} bytes too early")
+            raise OSError(f"it ends {len(missing)} bytes too early")
         return count
 
     def _read_error(self, received: bytes, length: int) -> bytes:
@@ -146,6 +148,13 @@ class PeerConnection:
             return self._read_body(received, length)
         except (OSError, ValueError):
             return b""
+
+
+def get(dialer: Dialer, address: Address, path: str, timeout: float, limit: int) -> tuple[ResponseHead, bytes]:
+    """Returns the head and up to `limit` bytes of the response to one GET. Raises PeerFault, OSError or ValueError."""
+    request = f"GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n".encode()
+    with closing(PeerConnection(address, dialer.connect(address, timeout))) as connection:
+        return connection.request(request, time.monotonic() + timeout, limit)
 
 
 class ConnectionPool:

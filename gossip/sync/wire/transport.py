@@ -4,7 +4,6 @@
 that carry pushes use `encode_push` and `decode_response` on their own sockets.
 """
 
-import ssl
 import time
 from contextlib import suppress
 from itertools import groupby
@@ -14,28 +13,15 @@ from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.metrics import Metrics
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
-from gossip.sync.wire.codec import CONTENT_ENCODING, DecompressionError, compress, decompress, encode_chunks
-from gossip.sync.wire.dialer import ClientTls, Dialer, tls_fault
-from gossip.sync.wire.http_heads import EXCHANGE_PATH, ResponseHead, encode_head
-from gossip.sync.wire.messages import (
-    NOT_ADMITTED,
-    Message,
-    NotAdmitted,
-    NotAuthenticated,
-    OtherCluster,
-    PeerFault,
-    PeerRefused,
-    PeerTimedOut,
-    SignatureRejected,
-    is_small,
-)
+from gossip.sync.wire.codec import CONTENT_ENCODING, MAGIC, DecompressionError, compress, decompress, encode_chunks
+from gossip.sync.wire.dialer import ClientTls, Dialer, speaks_tls
+from gossip.sync.wire.faults import answer_fault, error_fault
+from gossip.sync.wire.http_heads import EXCHANGE_PATH, MAX_ERROR_BYTES, ResponseHead, encode_head
+from gossip.sync.wire.messages import Message, NotAdmitted, NotAuthenticated, TlsRequired, is_small
 from gossip.sync.wire.pool import RECEIVE_BYTES, ConnectionEnded, ConnectionPool, PeerConnection
 
 _MAX_ADDRESSES = 10_000
 """Peers for which a `Transport` remembers that they accept compression. When there are more, it forgets them all."""
-
-_FAULTS: dict[int, type[PeerFault]] = {401: SignatureRejected, 403: OtherCluster}
-"""The exception class for specific HTTP error statuses from a peer. Other error statuses raise PeerRefused."""
 
 
 class PeerRequest(Request):
@@ -106,7 +92,10 @@ class Transport(BaseHandler):
             self._metrics.bytes_sent.add(len(request_body))
             return self.decode_response(address, challenge, head, body)
         except (OSError, ValueError) as error:
-            raise response_fault(address, error) from None
+            # A node with TLS closes a plain connection without a word, like a proxy whose node is down.
+            if isinstance(error, ConnectionError) and not self.dialer.uses_tls and speaks_tls(address, request.timeout):
+                raise TlsRequired(f"{address} requires TLS, which this node doesn't use") from None
+            raise error_fault(address, error) from None
         finally:
             self._pool.give_back(connection)
 
@@ -149,11 +138,14 @@ class Transport(BaseHandler):
 
         `challenge` has the request's values that the response must sign; None if the request was unsigned.
         """
-        if head.status != 200:
+        is_foreign = head.content_type and not (head.coding or body.startswith(MAGIC))
+        if head.status != 200 or is_foreign:
             self._accept_compressed.pop(address, None)  # the peer may now run a release without compression
-            text = body.decode(errors="replace").strip()
-            fault = NotAdmitted if NOT_ADMITTED in text else _FAULTS.get(head.status, PeerRefused)
-            raise fault(f"{address} answered {head.status}: {text}")
+            fault = answer_fault(address, head, body[:MAX_ERROR_BYTES])
+            if isinstance(fault, NotAdmitted) and self._signer and not self._signer.permissive:
+                # A node with a secret admits by the signature, so no later lookup will make this one a peer.
+                raise NotAuthenticated("missing signature", f"{address} has no PEER_SECRET_FILE")
+            raise fault
         self._metrics.bytes_received.add(len(body))
         try:
             if self._signer and challenge:
@@ -162,7 +154,7 @@ class Transport(BaseHandler):
                 self._accept_compressed[address] = None
             return decompress(body, self.max_message_bytes) if head.coding == CONTENT_ENCODING else body
         except (SignatureError, DecompressionError) as error:
-            raise response_fault(address, error) from None
+            raise error_fault(address, error) from None
 
 
 def _join_small(chunks: list[bytes]) -> list[bytes]:
@@ -172,15 +164,3 @@ def _join_small(chunks: list[bytes]) -> list[bytes]:
         adjacent = [*run]
         joined += adjacent if is_large else [b"".join(adjacent)]
     return joined
-
-
-def response_fault(address: Address, error: Exception) -> PeerFault:
-    """Returns the fault for an error that has occurred while a request to a peer was sent or answered."""
-    if isinstance(error, PeerFault):
-        return error
-    if isinstance(error, SignatureError):
-        return NotAuthenticated(error.kind, f"{address} sent no valid answer: {error}")
-    if isinstance(error, ssl.SSLError):  # with TLS 1.3, a peer refuses our certificate only after the handshake
-        return tls_fault(address, error)
-    fault = PeerTimedOut if isinstance(error, TimeoutError) else PeerFault
-    return fault(f"{address} sent no valid answer: {str(error) or type(error).__name__}")

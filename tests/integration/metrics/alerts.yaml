@@ -149,6 +149,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'gossipcar_faults_total{instance="blocked", kind="peer not reachable"}', values: _x10 30+60x20}
+      - {series: 'gossipcar_faults_total{instance="denied", kind="unexpected answer"}', values: _x10 30+60x20}
       - {series: 'gossipcar_faults_total{instance="crash", kind="peer not reachable"}', values: 0x9 20x20}
       - {series: 'up{job="pods", instance="10.0.0.1:4000"}', values: 1x9 0x20}
       - {series: 'gossipcar_build_info{job="pods", instance="10.0.0.1:4000"}', values: 1x9}
@@ -163,17 +164,22 @@ tests:
           - exp_labels: {severity: critical, instance: "blocked"}
             exp_annotations:
               summary: "Connections to or from blocked keep failing"
-              description: If a network policy blocks the peer port, the next rollout loses the map.
+              description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
+              runbook_url: docs/runbook.md#gossipcarpeerportclosed
+          - exp_labels: {severity: critical, instance: "denied"}
+            exp_annotations:
+              summary: "Connections to or from denied keep failing"
+              description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
               runbook_url: docs/runbook.md#gossipcarpeerportclosed
           - exp_labels: {severity: critical, instance: "10.0.0.1:4000", job: pods}
             exp_annotations:
               summary: "Connections to or from 10.0.0.1:4000 keep failing"
-              description: If a network policy blocks the peer port, the next rollout loses the map.
+              description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
               runbook_url: docs/runbook.md#gossipcarpeerportclosed
           - exp_labels: {severity: critical, instance: "10.0.0.2:46747", job: pods}
             exp_annotations:
               summary: "Connections to or from 10.0.0.2:46747 keep failing"
-              description: If a network policy blocks the peer port, the next rollout loses the map.
+              description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
               runbook_url: docs/runbook.md#gossipcarpeerportclosed
   - name: a node that has started empty beside its peers, and one whose peers started a moment later
     interval: 1m

@@ -218,6 +218,11 @@ class Network:
         self._cleanup.callback(node.kill)
         return node
 
+    def own(self, process: subprocess.Popen) -> None:
+        """Kills a process when the network is torn down."""
+        self._cleanup.enter_context(process)
+        self._cleanup.callback(process.kill)
+
     def command_prefix(self, host: int) -> list[str]:
         """Returns the arguments to put before a command so that it runs in the host's network namespace."""
         return [self._ip, "netns", "exec", self._namespace_of(host)]
@@ -246,9 +251,8 @@ class Network:
         """Adds `seconds` of latency to each packet to and from a host, so a round trip takes 2 * `seconds` longer."""
         near, far, bridge = f"near{host}", f"far{host}", f"bridge{host}"
         command = [self._ip, "netns", "exec", self._hub, sys.executable, str(_DISTANCE), near, far, str(seconds)]
-        process = self._cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
-        self._cleanup.callback(process.kill)
-        self._carriers[host] = process
+        process = self._carriers[host] = subprocess.Popen(command, stdout=subprocess.PIPE)
+        self.own(process)
         assert process.stdout
         assert process.stdout.readline(), "the tap devices cannot be created"
         self._run("-n", self._hub, "link", "add", bridge, "type", "bridge")
@@ -262,6 +266,12 @@ class Network:
         timer = threading.Timer(seconds, self._carriers[host].send_signal, [signal.SIGCONT])
         timer.start()
         return timer
+
+    def limit_mtu(self, host: int, size: int) -> None:
+        """Makes the link to a host lose packets of over `size` bytes without a word. The hosts keep an MTU of 1500."""
+        for each in range(self._hosts):  # otherwise, batches of segments would pass as one packet of any size
+            self._run("-n", self._namespace_of(each), "link", "set", "eth0", "gso_max_segs", "1")
+        self._run("-n", self._hub, "link", "set", f"host{host}", "mtu", str(size))
 
     def drop(self, host: int, *packets: str, ipv6: bool = False) -> None:
         """Makes a host drop incoming packets that match the iptables expressions `packets`.

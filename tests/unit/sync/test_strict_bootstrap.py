@@ -9,40 +9,49 @@ from gossip.store.merge import MergeResult
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.discovery import DnsDiscovery
 from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.readiness import Readiness
+from gossip.sync.wire.codec import MalformedMessage
 from gossip.sync.wire.messages import (
+    NobodyListens,
     NodeMeta,
     NotAdmitted,
     OtherCluster,
+    PeerBusy,
     PeerDead,
     PeerFault,
     PeerNoResponse,
+    PeerTimedOut,
     SignatureRejected,
     SyncResult,
-    TlsFailed,
+    TlsRequired,
+    UnexpectedAnswer,
 )
 from tests.support.fakes import FakeMonotonicClock
 
 OWN, A, B = (Address(f"10.0.0.{number}", 46747) for number in (1, 2, 3))
 IN_SYNC = SyncResult(NodeMeta("test", 2, 0, 0, 0, 1, leaving=False), in_sync=True)
+DENIED = UnexpectedAnswer(A, "403: RBAC: access denied")
+REFUSALS = [DENIED, *(kind("no") for kind in (NotAdmitted, PeerBusy, SignatureRejected, TlsRequired, MalformedMessage))]
 
 
 class Case:
     """A strict bootstrap whose DNS has not answered yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, strict: bool = True) -> None:
         self.clock = FakeMonotonicClock()
         self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
         self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
-        self.starting: set[Address] = set()
-        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=True)
+        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=strict)
 
     def dns_lists(self, *addresses: Address) -> None:
         self.dns._look_up = lambda record_type: addresses
         self.dns.refresh()
 
-    def fail(self, address: Address, fault: type[PeerFault]) -> None:
+    def fail(self, address: Address, fault: type[PeerFault] | PeerFault, says: Readiness = Readiness.UNKNOWN) -> None:
+        """Fails a sync, after which the address's readiness endpoint `says` something."""
+        fault = fault if isinstance(fault, PeerFault) else fault("failed")
         self.peers.failed(address, fault.state, fault.refusal)
-        self.bootstrap.on_starting_refusers(self.starting)
+        self.bootstrap.on_failure(address, fault, says)
 
     def reason_after(self, seconds: float) -> str | None:
         self.clock.now += seconds
@@ -69,8 +78,8 @@ def test_addresses_that_drop_packets_get_40_seconds_from_the_return_of_dns() -> 
     assert case.reason_after(2) is None
 
 
-@pytest.mark.parametrize("fault", [NotAdmitted, SignatureRejected, TlsFailed])
-def test_node_waits_for_a_refusing_peer_until_that_has_stopped(fault: type[PeerFault]) -> None:
+@pytest.mark.parametrize("fault", REFUSALS, ids=lambda fault: type(fault).__name__)
+def test_node_waits_for_a_refusing_peer_until_that_has_stopped(fault: PeerFault) -> None:
     case = Case()
     case.dns_lists(OWN, A)
     case.fail(A, fault)
@@ -79,24 +88,23 @@ def test_node_waits_for_a_refusing_peer_until_that_has_stopped(fault: type[PeerF
     assert case.reason_after(11) is None
 
 
-@pytest.mark.parametrize("fault", [NotAdmitted, SignatureRejected, TlsFailed])
-def test_only_a_refusing_peer_that_has_a_map_blocks_the_start(fault: type[PeerFault]) -> None:
+@pytest.mark.parametrize("fault", REFUSALS, ids=lambda fault: type(fault).__name__)
+def test_only_a_refusing_peer_that_has_a_map_blocks_the_start(fault: PeerFault) -> None:
     case = Case()
     case.dns_lists(OWN, A, B)
-    case.starting.add(A)
-    case.fail(A, fault)
+    case.fail(A, fault, Readiness.STARTING)
     case.fail(B, fault)
     assert case.reason_after(3600).startswith("the peer at 10.0.0.3:46747 refuses this node")
-    case.starting.add(B)
-    case.fail(B, fault)
-    assert (case.reason_after(41), case.bootstrap.incomplete_reason) == (None, None)
+    case.fail(B, fault, Readiness.STARTING)
+    case.reason_after(40)
+    case.bootstrap.on_joined([], excused=[A, B])
+    assert (case.reason_after(0), case.bootstrap.incomplete_reason) == (None, None)
 
 
 def test_larger_group_of_new_nodes_starts_first() -> None:
     case = Case()
     case.dns_lists(OWN, A, B)
-    case.starting.add(A)
-    case.fail(A, SignatureRejected)
+    case.fail(A, SignatureRejected, Readiness.STARTING)
     case.bootstrap.on_exchange(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
     assert case.reason_after(4).startswith("the peer at 10.0.0.2:46747 refuses this node")
     assert case.reason_after(2) == "this node has copied the map, and is joining its peers"
@@ -152,3 +160,100 @@ def test_node_with_the_map_tries_to_join_a_refusing_peer_for_a_minute(is_admitte
         assert "joining" in case.reason_after(0)
         case.bootstrap.on_exchange(A, IN_SYNC)
     assert case.reason_after(0 if is_admitted_later else 31) is None
+
+
+@pytest.mark.parametrize("fault", [PeerTimedOut, NobodyListens, PeerNoResponse, PeerFault])
+def test_addresses_without_a_sign_of_a_node_get_40_seconds_from_the_last_sign(fault) -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.fail(A, DENIED)
+    assert case.reason_after(10)
+    case.fail(A, fault)
+    case.fail(B, fault)
+    assert case.reason_after(29.9)
+    case.clock.now += 0.1
+    case.fail(A, fault)
+    case.fail(B, fault)
+    assert case.reason_after(0) is None
+    assert case.bootstrap.incomplete_reason == "the peer at 10.0.0.2:46747 did not give this node its whole map"
+
+
+def test_node_waits_for_a_peer_that_answers_only_small_requests() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.fail(A, PeerTimedOut, Readiness.HAS_MAP)
+    assert case.reason_after(3600) == (
+        "this node can't copy the map of the peer at 10.0.0.2:46747: only small messages pass, and large ones time "
+        "out; check the network's MTU, and the peer's CPU (BOOTSTRAP_POLICY=strict)"
+    )
+
+
+@pytest.mark.parametrize(
+    ("caller", "waits"),
+    [({}, True), ({"leaving": True}, True), ({"starting": True}, False), ({"joining": True}, False)],
+)
+def test_node_waits_while_a_peer_with_the_map_calls_it(caller, waits) -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    for _ in range(100):
+        case.fail(A, PeerDead)
+        case.bootstrap.on_message(IN_SYNC.peer._replace(**caller), in_sync=False)
+        reason = case.reason_after(3)
+    assert bool(reason) is waits
+    assert case.reason_after(37) is None
+
+
+def test_node_waits_for_a_ready_peer_whose_syncs_never_finish() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer))
+    assert "ends before this node has the whole map" in case.reason_after(3600)
+
+
+def test_refusal_blocks_only_while_discovery_lists_the_address() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.fail(A, DENIED)
+    assert case.reason_after(3600) == (
+        "the peer at 10.0.0.2:46747 refuses this node: a proxy or another program answered 403: RBAC: access denied; "
+        "allow port 46747 between the pods in the policy of your mesh or proxy, or set BOOTSTRAP_POLICY=best-effort to "
+        "start without the map (BOOTSTRAP_POLICY=strict)"
+    )
+    case.dns_lists(OWN)
+    assert case.reason_after(0) is None
+
+
+@pytest.mark.parametrize("fault", [DENIED, SignatureRejected("no"), TlsRequired("no")], ids=str)
+def test_stranger_delays_no_node_that_has_the_map(fault) -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.fail(A, fault)
+    case.bootstrap.on_exchange(B, IN_SYNC)
+    case.reason_after(0)
+    assert case.bootstrap.peers_to_join() == [B]
+    case.bootstrap.on_joined([B])
+    case.bootstrap.on_exchange(B, IN_SYNC)
+    assert (case.reason_after(0), case.bootstrap.incomplete_reason) == (None, None)
+
+
+def test_failed_addresses_take_turns() -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    asked = []
+    for _ in range(6):
+        asked.append(case.bootstrap.next_peer())
+        case.fail(asked[-1], DENIED)
+        case.reason_after(1)
+    assert asked in ([A, B] * 3, [B, A] * 3)
+
+
+@pytest.mark.parametrize(("fault", "says"), [(DENIED, Readiness.UNKNOWN), (PeerTimedOut, Readiness.HAS_MAP)])
+def test_best_effort_gives_up_after_40_seconds_whatever_it_hears(fault, says) -> None:
+    case = Case(strict=False)
+    case.dns_lists(OWN, A)
+    reasons = []
+    for _ in range(8):
+        case.fail(A, fault, says)
+        case.bootstrap.on_message(IN_SYNC.peer, in_sync=False)
+        reasons.append(case.reason_after(5))
+    assert [reason and "10.0.0.2:46747" in reason for reason in reasons] == [True] * 7 + [None]

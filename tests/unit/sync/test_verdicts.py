@@ -6,7 +6,9 @@ import pytest
 
 from gossip.sync.bootstrap.verdicts import Finding, Situation, Verdict, decide
 
-ALONE = Situation(is_strict=True, has_met_peer=False, has_entries=False, search_seconds=3, lone_search_seconds=33)
+ALONE = Situation(
+    is_strict=True, has_met_peer=False, has_entries=False, is_called=False, search_seconds=3, lone_search_seconds=33
+)
 MET = ALONE._replace(has_met_peer=True)
 LENIENT = MET._replace(is_strict=False)
 
@@ -16,6 +18,8 @@ LENIENT = MET._replace(is_strict=False)
     [
         ("REFUSES NO_MAP DEAD", MET, math.inf),
         ("STUCK", MET, math.inf),
+        ("HAS_MAP", MET, math.inf),
+        ("DEAD", ALONE._replace(is_called=True), math.inf),
         ("PENDING", ALONE, 33),
         ("SILENT", ALONE._replace(lone_search_seconds=0), 10),
         ("PENDING NO_MAP", MET, 40),
@@ -28,7 +32,9 @@ LENIENT = MET._replace(is_strict=False)
         ("STARTING_REFUSER NO_MAP", MET, 5),
         ("STARTING_REFUSER NO_MAP", LENIENT, 40),
         ("REFUSES NO_MAP", LENIENT, 40),
+        ("HAS_MAP", LENIENT, 40),
         ("STUCK", LENIENT, 3),
+        ("DEAD", LENIENT._replace(is_called=True), 10),
     ],
 )
 def test_wait_for_the_verdicts(verdicts, situation, seconds):
@@ -38,3 +44,8 @@ def test_wait_for_the_verdicts(verdicts, situation, seconds):
 def test_wait_without_a_limit_names_its_cause_and_the_policy():
     findings = [Finding(Verdict.DEAD), Finding(Verdict.REFUSES, "it says no")]
     assert decide(findings, MET).reason == "it says no (BOOTSTRAP_POLICY=strict)"
+
+
+def test_copy_that_is_under_way_hides_other_causes():
+    findings = [Finding(Verdict.REFUSES, "it says no"), Finding(Verdict.HAS_MAP)]
+    assert decide(findings, MET).reason == "this node is still copying the map from its peers"

@@ -10,6 +10,7 @@ from gossip.metrics import Metrics
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire.messages import (
+    NobodyListens,
     NodeMeta,
     NotAdmitted,
     OtherCluster,
@@ -19,6 +20,7 @@ from gossip.sync.wire.messages import (
     PeerTimedOut,
     SignatureRejected,
     State,
+    UnexpectedAnswer,
 )
 from tests.support.fakes import FakeMonotonicClock
 
@@ -35,7 +37,7 @@ def client(clock):
     return PeerClient(Membership(lambda: [PEER], (), random.Random(1), clock), None, FaultReporter(), Metrics(), clock)
 
 
-@pytest.mark.parametrize("fault", [PeerDead, PeerNoResponse, NotAdmitted])
+@pytest.mark.parametrize("fault", [PeerDead, PeerNoResponse, NobodyListens, NotAdmitted])
 def test_peer_that_never_starts_is_a_fault_after_a_minute(client, clock, fault) -> None:
     for _ in range(7):
         client.failed(PEER, fault("no answer"))
@@ -62,7 +64,7 @@ def test_peer_that_sends_messages_but_is_not_reachable_is_a_fault(client) -> Non
 def test_peer_that_has_left_is_never_a_fault(client, clock) -> None:
     client.peers.succeeded(PEER, node_id=2)
     client.peers.failed(PEER, State.LEFT)
-    for fault in (PeerFault("connection reset"), PeerDead("refused"), PeerNoResponse("timed out")):
+    for fault in (PeerFault("connection reset"), NobodyListens("503"), PeerDead("no"), PeerNoResponse("timed out")):
         client.failed(PEER, fault)
         clock.now += 3600
     assert client.faults.counts == {}
@@ -88,3 +90,28 @@ def test_request_from_before_a_join_does_not_count_against_the_new_pod(client, c
     client.peers.heard(NodeMeta("c", 7, 1, 1, 5, 9, leaving=False, joining=True), PEER.host)
     client.failed(PEER, fault("no answer"), began=clock.now - 2)
     assert (client.peers[PEER].failures, client.faults.counts) == (0, {})
+
+
+PROXY_FAULTS = [NobodyListens("503"), UnexpectedAnswer(PEER, "403"), SignatureRejected("401")]
+
+
+@pytest.mark.parametrize("fault", PROXY_FAULTS, ids=str)
+def test_neither_a_proxy_nor_a_stranger_revives_a_peer_that_has_left(client, fault) -> None:
+    client.peers.leaving(PEER, node_id=2)
+    client.failed(PEER, fault)
+    assert (client.peers.awaited(), client.peers.size()) == ({}, 0)
+
+
+@pytest.mark.parametrize("fault", PROXY_FAULTS, ids=str)
+@pytest.mark.parametrize(("is_known", "awaited"), [(True, [1, 0]), (False, [0, 0])], ids=["known node", "no node"])
+def test_rejected_address_counts_for_majorities_and_delays_writes_a_second_at_most(
+    client, clock, fault, is_known, awaited
+) -> None:
+    if is_known:
+        client.peers.succeeded(PEER, node_id=2)
+    counts = []
+    for _ in range(2):
+        client.failed(PEER, fault)
+        counts.append(len(client.peers.awaited()))
+        clock.now += 1
+    assert (counts, client.peers.size()) == (awaited, 1)

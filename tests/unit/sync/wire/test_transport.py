@@ -3,6 +3,7 @@
 import errno
 import random
 import socket
+import ssl
 import zlib
 from collections import deque
 from collections.abc import Callable
@@ -19,14 +20,18 @@ from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire import codec
 from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.messages import (
+    NobodyListens,
+    NotAdmitted,
     NotAuthenticated,
     OtherCluster,
+    PeerBusy,
     PeerFault,
     PeerIsSelf,
     PeerNoResponse,
     PeerRefused,
     PeerUnreachable,
     SignatureRejected,
+    UnexpectedAnswer,
 )
 from gossip.sync.wire.transport import Transport
 from tests.support.fakes import (
@@ -74,19 +79,65 @@ def test_answer_may_have_as_many_bytes_as_the_limit() -> None:
         assert fault_of(peer.address).endswith("it is too long: 1001 bytes (limit 1000)")
 
 
-@pytest.mark.parametrize(
-    ("status", "text", "kind", "reported"),
-    [
-        ("400 Bad Request", b"no, thank you\n", PeerRefused, "400: no, thank you"),
-        ("403 Forbidden", b"the clusters differ\n", OtherCluster, "403: the clusters differ"),
-        ("500 Oops", b"x" * 5000, PeerRefused, f"500: {'x' * 300}"),
-    ],
-)
-def test_error_is_reported_with_the_beginning_of_its_text(
-    status: str, text: bytes, kind: type[PeerFault], reported: str
-) -> None:
-    with TinyServer(answering(http_answer(text, status))) as peer:
-        assert fault_of(peer.address, kind=kind) == f"{peer.address} answered {reported}"
+NODE, ENVOY, PAGE = (f"Content-Type: {name}" for name in ("text/plain; charset=UTF-8", "text/plain", "text/html"))
+NOT_LISTED = b"discovery does not list the sender (PEER_ADMISSION=discovered)\n"
+ANSWERS = {
+    "another cluster": (403, NODE, b"this node belongs to another cluster\n", OtherCluster),
+    "another cluster of 0.5": (403, NODE, b"the nodes belong to different clusters, 'a' and 'b'\n", OtherCluster),
+    "another cluster of 0.2": (403, NODE, b"the peer's cluster is 'a', this one's is 'b'\n", OtherCluster),
+    "malformed": (400, NODE, b"no, thank you\n", PeerRefused),
+    "signature": (401, NODE, b"the signature is wrong\n", SignatureRejected),
+    "not admitted": (503, NODE, NOT_LISTED, NotAdmitted),
+    "overloaded node": (503, NODE, b"too many connections; try again later\n", PeerBusy),
+    "policy": (403, ENVOY, b"RBAC: access denied", UnexpectedAnswer),
+    "policy that looks like a node": (403, NODE, b"Forbidden\n", UnexpectedAnswer),
+    "policy without a text": (403, ENVOY, b"", UnexpectedAnswer),
+    "token wanted": (401, ENVOY, b"Jwt is missing", UnexpectedAnswer),
+    "no route": (404, PAGE, b"<h1>Not Found</h1>", UnexpectedAnswer),
+    "rate limit": (429, ENVOY, b"local_rate_limited", UnexpectedAnswer),
+    "proxy's error": (500, PAGE, b"x" * 5000, UnexpectedAnswer),
+    "login page": (200, PAGE, b"<h1>Sign in</h1>", UnexpectedAnswer),
+    "bad gateway": (502, PAGE, b"<h1>Bad Gateway</h1>", NobodyListens),
+    "no upstream": (503, ENVOY, b"upstream connect error or disconnect/reset before headers", NobodyListens),
+    "no upstream that looks like a node": (503, NODE, b"Service Unavailable\n", NobodyListens),
+    "gateway timeout": (504, ENVOY, b"", NobodyListens),
+}
+
+
+def fault_for(answer: bytes, signer=None) -> PeerFault:
+    with TinyServer(answering(answer)) as peer, pytest.raises(PeerFault) as caught:
+        Transport(LIMIT, signer=signer).post(peer.address, b"message", 10)
+    return caught.value
+
+
+@pytest.mark.parametrize(("status", "content_type", "text", "kind"), ANSWERS.values(), ids=ANSWERS.keys())
+def test_only_a_nodes_own_words_count_as_a_nodes(status, content_type, text, kind) -> None:
+    fault = fault_for(http_answer(text, f"{status} Status", content_type))
+    assert (type(fault), bool(fault.refusal)) == (kind, kind not in (OtherCluster, NobodyListens))
+
+
+def test_foreign_answer_is_quoted_as_one_short_line() -> None:
+    fault = fault_for(http_answer(b"<html><h1>403 Forbidden</h1>\r\n\x1b" + b"x" * 5000, "403 Forbidden", PAGE))
+    assert str(fault).endswith(f" answered 403: 403 Forbidden {'x' * 66}")
+
+
+def test_program_that_speaks_no_http_is_an_unexpected_answer() -> None:
+    assert type(fault_for(b"SSH-2.0-OpenSSH_9.2\r\n")) is UnexpectedAnswer
+
+
+def test_node_with_a_secret_does_not_wait_to_be_admitted_by_a_node_without_one() -> None:
+    assert type(fault_for(http_answer(NOT_LISTED, "503 Service Unavailable", NODE), make_signer())) is NotAuthenticated
+
+
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "TLS"])
+def test_connection_that_is_closed_at_once_is_no_sign_of_a_node(tls) -> None:
+    def client_tls():
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        return context
+
+    with TinyServer(lambda connection: connection.recv(5000)) as peer, pytest.raises(NobodyListens):
+        Transport(LIMIT, tls=client_tls if tls else None).post(peer.address, b"message", 10)
 
 
 def test_redirects_are_not_followed() -> None:
