@@ -13,7 +13,8 @@ There is no leader, and nodes may disagree about the membership. Invariants:
 - One winner: a command fails if a participant reports that it lost the reservation before the commit. So two successful
   commands that share a participant ran one after the other there, and the second has seen the writes of the first.
 - Shared participant: a command asks every healthy peer, and its coordinator takes part, too. So two commands share a
-  participant unless neither coordinator reaches the other. Commands that need a majority share one even then.
+  participant unless neither coordinator reaches the other. Commands that need a majority share one even then. A peer
+  that is copying the map coordinates nothing, so it need not be asked.
 - Ballot above all: the ballot is above each entry that the command overwrites, and above each participant's floor. So
   the late write of a failed command never replaces the write of a command that ran after it.
 - Unbroken lease: a command stores nothing once a renewal shows that another command may have had its keys.
@@ -144,9 +145,10 @@ class LocalNode:
     rng: random.Random
 
 
-def healthy_peers(peers: Membership) -> list[Address]:
-    """Returns the running peers whose latest request has not failed."""
-    return [address for address in peers.awaited().values() if not peers[address].failures]
+def healthy_peers(peers: Membership, with_copying: bool = False) -> list[Address]:
+    """Returns the running peers whose latest request has not failed; by default not those that are copying the map."""
+    running = peers.presumed_alive() if with_copying else peers.awaited()
+    return [address for address in running.values() if not peers[address].failures]
 
 
 def is_majority(nodes: int, peers: Membership) -> bool:
@@ -335,9 +337,12 @@ class Coordinator:
         raise failure
 
     def _voters(self) -> list[Address | None]:
-        """Returns the participants to ask. Peers whose latest request has failed are asked only for a majority."""
+        """Returns the participants to ask. Peers that are copying the map, and then peers whose latest request has
+        failed, are asked only for a majority."""
         peers = self._node.peers
         voters = healthy_peers(peers)
+        if self._needs_majority and not self._is_majority([None, *voters]):
+            voters = healthy_peers(peers, with_copying=True)
         if not self._is_majority([None, *voters]):
             voters = peers.known() if self._needs_majority else [*peers.awaited().values()]
         return [None, *voters]
@@ -352,7 +357,7 @@ class Coordinator:
     def _has_new_failure(self, replies: Replies) -> bool:
         """Whether any failure in `replies` is the first in a row at its peer, and that peer may still be running."""
         failed = [self._node.peers[address] for address, reply in replies.items() if address and not reply]
-        return any(peer.is_awaited and peer.failures <= 1 for peer in failed)
+        return any(peer.is_presumed_alive and peer.failures <= 1 for peer in failed)
 
     def _node_id_of(self, address: Address | None) -> int:
         """Returns a participant's node ID; for a peer whose ID is unknown, a number above all IDs."""
@@ -449,6 +454,6 @@ class Coordinator:
         has_majority = self._is_still_majority(confirmed)
         is_confirmed = not has_lost_keys and (has_majority or (is_exclusive and not self._needs_majority))
         peers = stored - {own.node_id}
-        has_all = node.peers.awaited().keys() <= peers and (bool(peers) or node.peers.is_alone())
+        has_all = node.peers.awaited().keys() <= peers and (bool(peers) or not node.peers.needs_any_ack())
         acks = Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all))
         return Commit(acks, is_confirmed, self._skipped_peers)

@@ -25,7 +25,7 @@ from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
 from gossip.store.store import Store
 from gossip.sync import compat
-from gossip.sync.bootstrap.phases import Bootstrap
+from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.message_builder import MessageBuilder
 from gossip.sync.staleness import StalenessGuard
 from gossip.sync.wire.codec import (
@@ -180,6 +180,8 @@ class AntiEntropy:
         reply = self._answer(message, merged, is_stale)
         if sender.node_id != self._store.node_id and sender.fingerprint == reply.sender.fingerprint:
             self.staleness.on_in_sync(sender.sync_window, started)
+        if self._bootstrap.phase is Phase.JOINING:  # for a peer that this node's own join can't reach
+            reply.sender = reply.sender._replace(joining=True)
         return reply, merged
 
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
@@ -207,7 +209,7 @@ class AntiEntropy:
         """
         self._merge_watermarks(message)
         merged, _ = self._merge(message, merge)
-        return self._cached_ack(self._store.draining, sum(merged.refused.values())), merged
+        return self._ack(merged), merged
 
     def handle_repeated_push(
         self, entries: list[tuple[bytes, Entry]], merge: Merge | None = None
@@ -215,9 +217,13 @@ class AntiEntropy:
         """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
         processing. Returns the ack and the result of the merge. `merge` replaces `Store.merge`."""
         merged = (merge or self._store.merge)(entries) if entries else MergeResult()
-        return self._cached_ack(self._store.draining, sum(merged.refused.values()) if merged.refused else 0), merged
+        return self._ack(merged), merged
 
-    def _make_ack(self, leaving: bool, refused: int) -> Message:
+    def _ack(self, merged: MergeResult) -> Message:
+        refused = sum(merged.refused.values()) if merged.refused else 0
+        return self._cached_ack(self._store.draining, self._bootstrap.phase is Phase.COPYING, refused)
+
+    def _make_ack(self, leaving: bool, is_copying: bool, refused: int) -> Message:
         """Returns an encoded ack for a push of which `refused` entries were refused. `leaving` says whether this node
         is shutting down. The ack's clock readings and hash of the map are 0, so it can be cached and reused."""
         sender = NodeMeta(
@@ -228,6 +234,8 @@ class AntiEntropy:
             fingerprint=0,
             max_value_bytes=self._store.limits.peer_value_bytes,
             leaving=leaving,
+            starting=is_copying,
+            joining=not is_copying,
         )
         message = Message(sender, refused=refused, supports_links=True)
         message.encoded = encode(message)

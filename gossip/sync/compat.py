@@ -8,6 +8,7 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | evict cache entries | 0.4 | evicts nothing |
 | tell its version | 0.5 | shows the version as `<0.5` |
 | accept a link from each of 64 peers | 0.6 | keeps fewer idle links, and paces signed pushes |
+| say in its acks whether it is copying the map | 0.9 | goes by its other messages, or up to 0.5 waits for it |
 | vote on atomic commands | 0.6 | counts the peer's ack as a yes |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
@@ -65,3 +66,13 @@ def votes(ack: Message) -> bool:
     Any other peer takes the request for a plain push: it stores the entries, and objects to none.
     """
     return bool(ack.atomic)
+
+
+def is_copying(ack: Message) -> bool | None:
+    """Returns whether writes may skip the sender of an ack, because it is copying the map; None if the ack doesn't say.
+
+    Releases up to 0.4 serve reads without a join. Their acks can't be told from those of 0.5.
+    """
+    if not accepts_links(ack):
+        return False
+    return ack.sender.is_copying if ack.sender.starting or ack.sender.joining else None

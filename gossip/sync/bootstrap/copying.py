@@ -11,6 +11,7 @@ import math
 from collections.abc import Callable, Sequence
 
 from gossip.address import Address
+from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
 from gossip.sync.bootstrap.verdicts import (
     STALL_TIMEOUT_SECONDS,
@@ -24,7 +25,7 @@ from gossip.sync.bootstrap.verdicts import (
     is_worth_asking,
 )
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
-from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, PeerFault, State, SyncResult
 
@@ -55,6 +56,8 @@ class Copy:
         self._has_met_peer = False
         self._called_until: MonotonicSeconds = -math.inf
         """Until when the latest request of a peer with the map counts as a sign of it."""
+        self.callers: BoundedDict[int, None] = BoundedDict(MAX_ANNOUNCED_PEERS)
+        """The IDs of the ready peers that have sent requests, and stay."""
         self._findings: dict[Address, Finding] = {}
         """What the latest sync with an address has shown. Without a finding, the address's state gives the verdict."""
         self._asked_at: dict[Address, MonotonicSeconds] = {}
@@ -172,6 +175,9 @@ class Copy:
         """Records the request of a peer that has a map."""
         seconds = LEAVING_CALLER_SECONDS if peer.leaving else STALL_TIMEOUT_SECONDS
         self._called_until = max(self._called_until, self._now() + seconds)
+        self.callers[peer.node_id] = None
+        if peer.leaving:
+            del self.callers[peer.node_id]
 
     def _record(self, address: Address, finding: Finding | None) -> None:
         self._asked_at[address] = self._now()

@@ -3,7 +3,8 @@
 Invariants:
 
 - Acked writes are readable: writes between the copy and the join were acked without this node. So it syncs once more
-  after the join, and only then serves reads.
+  after the join, and only then serves reads. A peer that calls this node, but that this node can't reach, learns of
+  the join from an answer instead. So the node also waits for that peer's next sync.
 - New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
   a node that has the map from a leaving peer waits until discovery lists it: of two nodes that are each listed in their
   own DNS answer, one finds the other.
@@ -55,7 +56,9 @@ class Join:
         now: Callable[[], MonotonicSeconds],
         strict: bool,
         sources: Sources,
+        callers: Collection[int],
     ) -> None:
+        """`callers` are the IDs of the ready peers that have sent requests during the copy."""
         self._peers = peers
         self._discoveries = discoveries
         self._now = now
@@ -64,6 +67,7 @@ class Join:
         self._began = now()
         self._deadline = self._began + JOIN_SECONDS
         self._joined: set[Address] = set()
+        self._callers = {*callers}
         self._excused: set[Address] = set()
         """The peers that don't admit this node yet, but are starting themselves. They will join this node."""
         self._unsynced: set[Address] = set()
@@ -85,13 +89,13 @@ class Join:
 
     def awaits_peers(self) -> str | None:
         """Returns why the node must still join peers or sync with them; None if it is done, or out of time."""
-        if self._now() < self._deadline and (self._unsynced or self.unjoined_peers()):
+        if self._now() < self._deadline and (self.next_peer() or self.unjoined_peers() or self._awaits_callers()):
             return f"{COPIED}, and is joining its peers"
         return None
 
     def unjoined_peers(self) -> list[Address]:
         """Returns the peers that this node must still join."""
-        peers = [*self._peers.awaited().values(), *self._refusals()]
+        peers = [*self._peers.presumed_alive().values(), *self._refusals()]
         if self._sources.ready and self._now() - self._began < UNREACHABLE_JOIN_SECONDS:
             peers += self._peers.unreachable()
         skipped = self._joined | self._excused
@@ -100,7 +104,14 @@ class Join:
 
     def next_peer(self) -> Address | None:
         """Returns a joined peer whose writes this node may lack, a healthy one if possible; None if there is none."""
-        return next((address for address in self._peers.best_first() if address in self._unsynced), None)
+        unsynced = (address for address in self._peers.best_first() if address in self._unsynced)
+        return next((at for at in unsynced if self._peers[at].is_presumed_alive or self._peers[at].is_leaving), None)
+
+    def _awaits_callers(self) -> bool:
+        """Returns whether a peer may still skip this node in its writes, because the join has not reached it."""
+        if not self._sources.ready or len(self._joined) >= MAX_ANNOUNCED_PEERS:
+            return False  # the callers have gone, or are too many to wait for
+        return bool(self._callers - {self._peers[address].node_id for address in self._joined})
 
     def _refusals(self) -> dict[Address, str]:
         refusals = self._peers.passing_refusals() if self._strict else {}
@@ -121,6 +132,11 @@ class Join:
     def on_synced(self, address: Address, peer: NodeMeta) -> None:
         """Records that this node has all entries of a peer, from a sync that this node began."""
         # A ready peer that stays has the writes of all peers. Any other peer vouches only for its own.
-        if (peer.is_ready and not peer.leaving) or not self._sources.ready:
+        if peer.is_ready and not peer.leaving:
             self._unsynced.clear()
         self._unsynced.discard(address)
+
+    def on_request(self, peer: NodeMeta, in_sync: bool) -> None:
+        """Records a peer's request. Its answer tells the peer that this node joins."""
+        if in_sync or peer.leaving:
+            self._callers.discard(peer.node_id)

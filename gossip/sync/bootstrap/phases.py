@@ -164,7 +164,7 @@ class Bootstrap:
 
     def _begin_joining(self) -> None:
         self._on_copied()
-        self._join = Join(self._peers, self._discoveries, self._now, self._strict, self._sources)
+        self._join = Join(self._peers, self._discoveries, self._now, self._strict, self._sources, self._copy.callers)
         self.phase = Phase.JOINING
 
     def _turn_ready(self) -> None:
@@ -219,8 +219,10 @@ class Bootstrap:
                 self._sources.add(peer)
             if peer.is_ready and self.phase is Phase.COPYING:
                 self._copy.on_request(peer)
-                if in_sync:
-                    self.round_is_due.set()
+            elif self.phase is Phase.JOINING:
+                self._join.on_request(peer, in_sync)
+            if in_sync and peer.is_ready:
+                self.round_is_due.set()
 
     def on_joined(self, peers: Collection[Address], excused: Collection[Address] = ()) -> None:
         """Records that `peers` have answered this node's join, and that the `excused` need not."""

@@ -55,6 +55,8 @@ class Member(NamedTuple):
     than by discovery. In monotonic seconds; -inf if neither has happened."""
     unlisted_since: float | None = None
     """Since when discovery has not listed the address, in monotonic seconds; None while discovery lists it."""
+    is_younger: bool = False
+    """Whether discovery listed this node before the address, and no node has answered there: it is a new pod's."""
     refusal: str = ""
     """Why the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
     is_leaving: bool = False
@@ -68,12 +70,13 @@ class Member(NamedTuple):
             return self
         return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
 
-    def heard(self, node_id: int | None, joining: bool, now: float) -> "Member":
+    def heard(self, node_id: int | None, joining: bool, now: float, is_copying: bool = False) -> "Member":
         """Returns a peer's membership record after a message has arrived from its address, which resets the count of
         failed requests.
 
         A message makes `wait=all` writes wait for a failed peer again, but only `MAX_REVIVALS` times until the peer
-        answers a request. A message of a `joining` node, which has just started or was paused, isn't counted.
+        answers a request. A message of a `joining` node, which has just started or was paused, isn't counted. A node
+        that `is_copying` takes the place of an unknown or failed one, so that writes skip it before its first answer.
         """
         if node_id is not None and node_id == self.leaver_id:
             return self
@@ -81,7 +84,9 @@ class Member(NamedTuple):
             is_new = self.failures > 0 or node_id != self.node_id
             peer = self._reset(node_id) if is_new else self
             return peer._replace(joined_at=now, failed_since_answer=self.failed_since_answer)
-        return self._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else self
+        is_successor = is_copying and node_id != self.node_id and (self.failures or self.node_id is None)
+        peer = self._replace(node_id=node_id) if is_successor else self
+        return peer._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else peer
 
     def _reset(self, node_id: int | None) -> "Member":
         """Returns a blank membership record, in the state NEW, for the node `node_id` at this address. Keeps only
@@ -139,15 +144,18 @@ class Member(NamedTuple):
         return self.state in (State.DEAD, State.LEFT)
 
     @property
-    def is_awaited(self) -> bool:
-        """Whether `wait=all` writes wait for an ack from this peer."""
+    def is_presumed_alive(self) -> bool:
+        """Whether a node probably runs at the address, and can be reached. Writes wait for it, unless it is copying."""
         if self.revivals > MAX_REVIVALS:
             return False  # a one-way connection: its messages arrive, but requests to it keep failing
         if self.node_id is None and self.state in (State.UNREACHABLE, State.REJECTED):
             return False
-        return not self.failures or self.last_failure - self.first_failure < SUSPICION_TIMEOUT_SECONDS.get(
-            self.state, 0.0
-        )
+        return not self.failures or self.failing_seconds < SUSPICION_TIMEOUT_SECONDS.get(self.state, 0.0)
+
+    @property
+    def failing_seconds(self) -> float:
+        """Seconds from the first to the latest of the consecutive failed requests."""
+        return self.last_failure - self.first_failure if self.failures else 0.0
 
     @property
     def backoff_until(self) -> float:

@@ -16,7 +16,8 @@ Each gossip round probes one of the addresses that are unreachable or have left.
 Writes don't wait for a rejected or unreachable address at which no node is known. Peers in all states but left count
 towards the cluster size for `wait=majority`.
 
-An address is *unlisted* if discovery doesn't return it.
+An address is *unlisted* if discovery doesn't return it. A node is *copying* while it says that it is starting, and has
+not joined. It serves no reads, so `wait=all` doesn't wait for it in any state.
 
 Invariants:
 
@@ -79,8 +80,7 @@ _RECHECK_SECONDS = 1.0
 peer list still count in the cluster size from which `wait=majority` is computed."""
 
 _MAX_REMEMBERED_NODES = 10_000
-"""Size limit of two collections, each cleared when it overflows: the IDs of nodes that a message has added to the peer
-list (kept so that they aren't added again), and the dropped peers that still count for `wait=majority`."""
+"""Size limit of each table of nodes that need not be peers. A table is cleared when it overflows."""
 
 SELF_SECONDS = 60.0
 """How long an address that led back to this node is skipped. Behind a load balancer, the address may lead to a peer
@@ -141,7 +141,9 @@ class Membership:
         self._is_isolated = False
         """Whether this node has logged that all its peers stopped answering without leaving. Reset by the next
         answer."""
-        self._view = MembershipView(listed=(), peers={}, removed={}, own=(), now=0.0, valid_until=-math.inf)
+        self._is_copying: BoundedDict[int | None, bool] = BoundedDict(_MAX_REMEMBERED_NODES)
+        """By node ID, because a message may come before its sender's address is known."""
+        self._view = MembershipView(listed=(), peers={}, removed={}, own=(), copying=(), now=0.0, valid_until=-math.inf)
 
     # Queries
 
@@ -181,8 +183,7 @@ class Membership:
 
     def includes_self(self) -> bool:
         """Returns whether discovery lists an address of this node itself."""
-        view = self._current_view()
-        return any(address not in view.peers for address in view.listed)
+        return self._current_view().includes_self
 
     def pick(self) -> Address | None:
         """Returns a random peer for a gossip round, preferring peers without recent failures; None if there is no
@@ -219,8 +220,20 @@ class Membership:
         unknown."""
         return self._current_view().awaited
 
+    def presumed_alive(self) -> dict[int | Address, Address]:
+        """Returns what `awaited` does, and the nodes that it leaves out because they are copying."""
+        return self._current_view().presumed_alive
+
+    def is_copying(self, address: Address) -> bool:
+        """Returns whether the node at an address is copying the map."""
+        return self[address].node_id in self._current_view().copying
+
+    def needs_any_ack(self) -> bool:
+        """Returns whether `wait=all` needs an ack even if it waits for no peer. It does unless all peers are new."""
+        return self._current_view().needs_any_ack
+
     def running(self) -> dict[int | Address, Address]:
-        """Returns one address of each known node that may be running, also if it is silent, by node ID."""
+        """Returns one address of each known node that may serve reads, also if it is silent, by node ID."""
         return self._current_view().running
 
     def size(self) -> int:
@@ -252,7 +265,7 @@ class Membership:
         return [
             Newcomer(peer.node_id, address.host)
             for address, peer in peers.items()
-            if peer.joined_at > since and peer.is_awaited and peer.node_id not in (None, except_node)
+            if peer.joined_at > since and peer.is_presumed_alive and peer.node_id not in (None, except_node)
         ][:MAX_INTRODUCED]
 
     def unprobed_peers(self) -> list[Address]:
@@ -326,12 +339,26 @@ class Membership:
         self._assume_peer_runs_for(LEAVING_SECONDS)
         self._update_member(address, lambda peer: peer.leaving(node_id, self._now()))
 
+    def note_phase(self, node_id: int, is_copying: bool) -> None:
+        """Records whether a node says that it is copying. A node that has stopped never counts as copying again: its
+        messages may arrive out of order, and it says that it is starting until it is ready."""
+        if self._is_copying.get(node_id) in (False, is_copying):
+            return
+        with self._lock:
+            was_copying = self._is_copying.get(node_id)
+            if was_copying is not False:
+                self._is_copying[node_id] = is_copying
+            if was_copying or is_copying:
+                self._view.invalidate()
+
     def heard(self, sender: NodeMeta, host: str) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
 
         Messages don't name the sender's port. So the sender's record is found by node ID if the ID is known, and
         otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer.
         """
+        if not sender.only_asks_id:
+            self.note_phase(sender.node_id, sender.is_copying)
         view = self._current_view()
         if sender.node_id in view.alive_node_ids and not (sender.leaving or sender.joining):
             # Fast path: the sender is already recorded as alive.
@@ -346,12 +373,9 @@ class Membership:
         if sender.host and (sender.host in view.verified_hosts or host not in view.verified_hosts):
             host = sender.host
         at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
-        if not at_host and not of_node:
-            has_map = sender.joining or not sender.starting
-            # An unknown sender is added to the peer list only if it needs pushes: not if it is still copying the map,
-            # is leaving, or only asks for this node's ID.
-            if has_map and not (sender.leaving or sender.only_asks_id):
-                self._introduce(sender.node_id, host, again=sender.joining)
+        needs_pushes = not (sender.is_copying or sender.leaving or sender.only_asks_id)
+        if needs_pushes and not at_host and not of_node:
+            self._introduce(sender.node_id, host, again=sender.joining)
         sender_addresses = of_node or (at_host if len(at_host) == 1 else [])
         if sender.joining and not sender_addresses and (at_host or _hides_sender(host)):
             # The sender asks to be included in `wait=all` writes, but its address is unclear. Such writes skip
@@ -362,7 +386,9 @@ class Membership:
             if sender.leaving:
                 self.leaving(address, sender.node_id)
             else:
-                self._update_member(address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now()))
+                self._update_member(
+                    address, lambda peer: peer.heard(sender.node_id, sender.joining, self._now(), sender.is_copying)
+                )
 
     def _revive_if_restarted(self, peer: Member) -> Member:
         """Returns a peer's membership record after an unidentified node has announced that it joins the cluster.
@@ -382,7 +408,7 @@ class Membership:
                     self._view.invalidate()
                 elif (peer := self._removed.get(address)) and peer.has_answered:
                     peer = peer.heard(sender.node_id, joining=False, now=self._now())
-                    if peer.is_awaited:
+                    if peer.is_presumed_alive:
                         self._peers.setdefault(address, peer)
                         self._view.invalidate()
 
@@ -417,7 +443,8 @@ class Membership:
         listed, now = self._discover(), self._now()
         has_changed = listed != self._view.listed
         if has_changed:
-            found = {address: self._peers.get(address, Member())._replace(unlisted_since=None) for address in listed}
+            new = Member(is_younger=self._view.includes_self)
+            found = {address: self._peers.get(address, new)._replace(unlisted_since=None) for address in listed}
             others = {address: peer for address, peer in self._peers.items() if address not in found}
             for address, peer in others.items():
                 if peer.unlisted_since is None:
@@ -444,8 +471,16 @@ class Membership:
         change_times += self._expire_removed(now, is_dns_current=has_changed or not self._discovery_fails())
         own = [address for address, until in self._own_until.items() if until > now]
         until = min((time for time in change_times if time > now), default=math.inf)
+        nodes = (peer.node_id for peer in (*self._peers.values(), *self._removed.values()))
+        copying = {node for node in nodes if self._is_copying.get(node)}
         self._view = MembershipView(
-            listed=listed, peers=self._peers, removed=self._removed, own=own, now=now, valid_until=until
+            listed=listed,
+            peers=self._peers,
+            removed=self._removed,
+            own=own,
+            copying=copying,
+            now=now,
+            valid_until=until,
         )
         return self._view
 
@@ -479,7 +514,7 @@ class Membership:
             return peer.is_dead_or_left or (is_old and not peer.has_answered)
         if is_old and peer.node_id is not None:
             self._introduced[peer.node_id] = None
-        return is_old or peer.node_id is None or not peer.is_awaited
+        return is_old or peer.node_id is None or not peer.is_presumed_alive
 
     def _update_member(self, address: Address, change: Callable[[Member], Member]) -> None:
         """Replaces the membership record of an address by `change(record)`. Does nothing if the address is unknown."""
@@ -498,7 +533,7 @@ class Membership:
             if self._is_isolated or before.failed_since_answer:
                 log_recovery("peer answers again", address=address)
             self._is_isolated = False
-        elif not (self._is_isolated or after.is_awaited or self.awaited()):
+        elif not (self._is_isolated or after.is_presumed_alive or self.presumed_alive()):
             peers = (*self._peers.values(), *self._removed.values())
             self._is_isolated = any(peer.has_answered and peer.state is not State.LEFT for peer in peers)
             if self._is_isolated:

@@ -16,6 +16,10 @@ from gossip.sync.wire.messages import State
 
 T = TypeVar("T")
 
+NEW_POD_SECONDS = 30.0
+"""Seconds for which requests to a new pod may fail before a lone node takes that for a partition. That is less than the
+40 s after which a pod that reaches no peer starts alone."""
+
 
 class MembershipView:
     """The membership table at one moment. Each derived list is computed on first use and cached, because the lists are
@@ -27,12 +31,13 @@ class MembershipView:
         peers: dict[Address, Member],
         removed: dict[Address, Member],
         own: Collection[Address],
+        copying: Collection[int | None],
         now: float,
         valid_until: float,
     ) -> None:
         """`listed` has the addresses that discovery returned, `removed` the removed peers that still count for
-        majorities, and `own` the addresses of this node itself. The membership snapshot is taken at `now` and expires
-        at `valid_until`, both in monotonic seconds."""
+        majorities, `own` the addresses of this node itself, and `copying` the IDs of the peers that are copying the
+        map. The snapshot is taken at `now` and expires at `valid_until`, both in monotonic seconds."""
         self.listed = listed
         """The addresses that discovery returned when this snapshot of the membership was built."""
         self.valid_until = valid_until
@@ -46,11 +51,17 @@ class MembershipView:
         for address in own:
             self.peers.pop(address, None)
         self._removed = {address: peer for address, peer in removed.items() if address not in peers}
+        self.copying = copying
         self._now = now
 
     def invalidate(self) -> None:
         """Marks this membership snapshot as outdated, so that `Membership` builds a new one at the next access."""
         self.is_invalidated, self.valid_until = True, -math.inf
+
+    @property
+    def includes_self(self) -> bool:
+        """Whether discovery lists an address of this node itself."""
+        return any(address not in self.peers for address in self.listed)
 
     @cached_property
     def probe_targets(self) -> list[Address]:
@@ -72,15 +83,29 @@ class MembershipView:
         )
 
     @cached_property
+    def presumed_alive(self) -> dict[int | Address, Address]:
+        """One address of each node that is presumed alive, by node ID; by address if the ID is unknown."""
+        return _one_address_per_node({at: peer for at, peer in self.peers.items() if peer.is_presumed_alive})
+
+    @cached_property
     def awaited(self) -> dict[int | Address, Address]:
-        """One address of each node that `wait=all` writes wait for, by node ID; by address if the ID is unknown."""
-        return _one_address_per_node({address: peer for address, peer in self.peers.items() if peer.is_awaited})
+        """The part of `presumed_alive` that `wait=all` writes wait for."""
+        return {node: address for node, address in self.presumed_alive.items() if node not in self.copying}
+
+    @cached_property
+    def needs_any_ack(self) -> bool:
+        """Whether any peer that counts may serve reads, unlike a pod that is about to start or is copying the map."""
+        return not all(self._is_new_pod(peer) for peer in self._counting.values())
+
+    def _is_new_pod(self, peer: Member) -> bool:
+        is_new = peer.is_younger if peer.node_id is None else peer.node_id in self.copying
+        return is_new and peer.failing_seconds < NEW_POD_SECONDS
 
     @cached_property
     def running(self) -> dict[int | Address, Address]:
-        """One address of each known node that is neither dead nor has left, by node ID."""
+        """One address of each known node that is neither dead, nor has left, nor is copying, by node ID."""
         peers = {at: peer for at, peer in self.peers.items() if peer.node_id is not None and not peer.is_dead_or_left}
-        return _one_address_per_node(peers)
+        return {node: address for node, address in _one_address_per_node(peers).items() if node not in self.copying}
 
     @cached_property
     def callers(self) -> dict[int | Address, Address]:
@@ -102,7 +127,8 @@ class MembershipView:
     @cached_property
     def healthy(self) -> int:
         """The number of peers that writes wait for, and whose latest request, if any, has succeeded."""
-        return _count_nodes({at: peer for at, peer in self.peers.items() if peer.is_awaited and not peer.failures})
+        peers = {at: peer for at, peer in self.peers.items() if peer.is_presumed_alive and not peer.failures}
+        return _count_nodes({at: peer for at, peer in peers.items() if peer.node_id not in self.copying})
 
     @cached_property
     def _counting(self) -> dict[Address, Member]:

@@ -12,6 +12,7 @@ from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds, wall_micros
 from gossip.logs import FaultReporter, faults_log
 from gossip.metrics import Metrics
+from gossip.sync import compat
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS, is_evidence
@@ -97,6 +98,9 @@ class PeerClient:
     def _read(self, address: Address, message: Message, answer: bytes) -> Message:
         """Decodes a peer's answer to `message`, and updates the membership and the metrics. Raises PeerFault."""
         reply = codec.decode(answer)
+        is_copying = compat.is_copying(reply) if message.relay_to else reply.sender.is_copying
+        if is_copying is not None:
+            self.peers.note_phase(reply.sender.node_id, is_copying)
         self.answered(address, message.sender, reply.sender)
         if message.sender.joining:
             for newcomer in reply.newcomers:

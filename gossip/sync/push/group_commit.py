@@ -8,7 +8,8 @@ Invariants:
   delays no other write of its group.
 - Current membership: the required acks are computed again after each ack. So a write for `all` also waits for a node
   that joins meanwhile. A node that joins later copies the write in its bootstrap.
-- `all` doesn't wait for unreachable peers, but needs at least one ack unless the node has no peers.
+- `all` waits neither for unreachable peers nor for those that are copying the map. It needs at least one ack, unless
+  all peers are new pods.
 - Retries: peers that have not acked are asked again until the deadline, because they may be restarting.
 - Bounded memory: a group holds keys, and no values. Each attempt sends the current entries, and `Links` limits them.
 """
@@ -231,7 +232,7 @@ class GroupCommit:
             return
         writes, group.writes = group.writes, []
         self._gathering.on_end(group, len(writes) + len(self._submitted), self._now())
-        is_enough = group.wanted != "all" or bool(group.acked_by) or self._peers.is_alone()
+        is_enough = group.wanted != "all" or bool(group.acked_by) or not self._peers.needs_any_ack()
         for write in writes:
             write.finish(is_enough)
         if not group.missing_acks:

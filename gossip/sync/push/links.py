@@ -6,7 +6,7 @@ Invariants:
 - No blocking: only connecting and the TLS handshake may block, so each runs on a short-lived thread.
 - Bounded: at most `MAX_LINKS` sockets are open, and a slow peer's queue is limited. Gossip repairs dropped pushes.
   Requests of atomic commands are never dropped, because their coordinator would go on without the peer. Each comes from
-  clients that wait for it, which limits their number.
+  clients that wait for it, which limits their number. The exception is a peer that is copying the map: no client waits.
 - Idempotent retries: if a peer closes a link that has worked, the unacked pushes are sent again on a new socket.
 - No hasty failure: a network error fails a push only if it counts against the peer (`gossip.sync.peers.silence`).
   After any other, the push is sent again, because an atomic command would otherwise skip the peer.
@@ -125,7 +125,7 @@ class Links:
         )
         for message in messages:
             push = Push(message, timeout, on_ack, math.inf if is_urgent else time.monotonic())
-            if is_full and not messages[-1].atomic:
+            if is_full and (not messages[-1].atomic or self._client.peers.is_copying(address)):
                 self._client.metrics.own_pushes_dropped.add()
                 self._client.faults.report("peer too slow", f"{address} lags behind, so it gets some writes late")
                 self._failed.append(push)

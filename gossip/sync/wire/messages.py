@@ -243,7 +243,7 @@ class NodeMeta(NamedTuple):
     nothing."""
     joining: bool = False
     """Whether the node asks the receiver to include it in `wait=all` writes from now on, although it doesn't serve
-    reads yet."""
+    reads yet. In an ack: whether it has copied the map, be it ready or not."""
     name: str = ""
     """The node's name, for display. Like `version`, it is sent only in the first message of a Merkle tree
     comparison."""
@@ -256,6 +256,11 @@ class NodeMeta(NamedTuple):
     def only_asks_id(self) -> bool:
         """Whether the message only checks who answers, as the doctor's does. Its flags then say nothing."""
         return not self.max_value_bytes
+
+    @property
+    def is_copying(self) -> bool:
+        """Whether the node is starting, and does not ask yet that writes wait for it."""
+        return self.starting and not self.joining
 
     @property
     def is_ready(self) -> bool:

@@ -256,7 +256,8 @@ def test_denial_at_the_tcp_level_counts_for_the_alert_about_the_peer_port(deploy
 class Traffic:
     """Sends `SET`, `SET NX` and `INCR` to the serving pods in turn, until the end of a `with` block."""
 
-    def __init__(self, pods) -> None:
+    def __init__(self, pods, checks_reads: bool) -> None:
+        self._checks_reads = checks_reads
         self.replies = Counter()
         self._pods, self._lock, self._end = [*pods], Lock(), Event()
         self._pool = ThreadPoolExecutor(1)
@@ -283,6 +284,8 @@ class Traffic:
 
     def _visit(self, pod: HostNode, number: int) -> None:
         with pod.network.at(pod.host), connected(6379) as redis:
+            if self._checks_reads and int(redis.ask("GET", "key") or 0) != number - 1:
+                self.replies["an acked write is missing"] += 1
             self.replies[redis.ask("SET", "key", number)] += 1
             self.replies[redis.ask("SET", f"lock-{number}", 1, "NX")] += 1
             count = redis.ask("INCR", "count")
@@ -300,7 +303,7 @@ def test_rollout_through_proxies_has_no_error_and_no_unacked_write(deployment, p
     old_pods = [*map(deployment.start, OLD[:replicas])]
     wait_until(lambda: all(map(is_ready, old_pods)), 60, "a new cluster")
     unacked = 0
-    with Traffic(old_pods) as traffic:
+    with Traffic(old_pods, checks_reads=wait == "all") as traffic:
         for old, host in zip(old_pods, NEW, strict=False):
             deployment.publish(host)  # the proxy runs before the node does
             wait_until(lambda: old.peer_count() >= host - NEW[0] + replicas, what="the new address")  # noqa: B023

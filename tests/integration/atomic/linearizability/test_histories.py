@@ -14,7 +14,9 @@ from tests.integration.atomic.linearizability.pods import PODS, running_pods
 from tests.integration.atomic.linearizability.recorder import record
 from tests.integration.atomic.linearizability.verdict import assert_all_pass
 from tests.integration.atomic.linearizability.workloads import plan
+from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
+from tests.support.releases import check_out
 
 pytestmark = pytest.mark.alone
 
@@ -37,9 +39,11 @@ def test_histories_of_three_nodes_are_linearizable(is_full_run):
     assert_all_pass(histories, check)
 
 
-def test_histories_are_linearizable_through_a_rollout(is_full_run):
+@pytest.mark.parametrize("version", ["this", "0.8.0"])
+def test_histories_are_linearizable_through_a_rollout(is_full_run, version, tmp_path_factory):
     histories: dict[int, History] = {}
-    with running_pods(has_spare_port=True) as pods, ThreadPoolExecutor(1) as pool:
+    root = ROOT if version == "this" else check_out(version, tmp_path_factory)
+    with running_pods(has_spare_port=True, root=root) as pods, ThreadPoolExecutor(1) as pool:
 
         def record_next() -> None:
             seed = len(histories)
