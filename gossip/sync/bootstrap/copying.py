@@ -27,7 +27,7 @@ from gossip.sync.bootstrap.verdicts import (
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
-from gossip.sync.wire.messages import MESSAGE_BUDGET, NodeMeta, PeerFault, State, SyncResult
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Denied, NodeMeta, PeerFault, State, SyncResult
 
 PROGRESS_BYTES = MESSAGE_BUDGET
 """Growth of the map that counts as progress: one full message. A peer with more to send fills its messages, so a peer
@@ -57,7 +57,7 @@ class Copy:
         self._called_until: MonotonicSeconds = -math.inf
         """Until when the latest request of a peer with the map counts as a sign of it."""
         self.callers: BoundedDict[int, None] = BoundedDict(MAX_ANNOUNCED_PEERS)
-        """The IDs of the ready peers that have sent requests, and stay."""
+        """The IDs of the ready peers that have called this node and are not leaving."""
         self._findings: dict[Address, Finding] = {}
         """What the latest sync with an address has shown. Without a finding, the address's state gives the verdict."""
         self._asked_at: dict[Address, MonotonicSeconds] = {}
@@ -103,7 +103,7 @@ class Copy:
         return min(peers, key=self._turn, default=None)
 
     def has_failed(self, address: Address) -> bool:
-        """Returns whether another sync with an address will probably bring as little as the last."""
+        """Returns whether the latest sync with an address has failed or is stuck."""
         return self._peers.failed_recently(address) or bool(self._finding(address).cause)
 
     def _turn(self, address: Address) -> float:
@@ -163,6 +163,8 @@ class Copy:
         is_listed = self._peers[address].unlisted_since is None
         if fault.refusal and (is_listed or readiness is Readiness.HAS_MAP):
             verdict = Verdict.STARTING_REFUSER if readiness is Readiness.STARTING else Verdict.REFUSES
+            if isinstance(fault, Denied) and not self._strict:
+                verdict = Verdict.DEAD  # a policy doesn't change within the time limit
             self._record(address, Finding(verdict, f"the peer at {address} refuses this node: {fault.refusal}"))
         elif readiness is Readiness.HAS_MAP:
             problem = SMALL_MESSAGES_ONLY if fault.is_timeout else fault

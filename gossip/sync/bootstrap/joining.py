@@ -6,8 +6,8 @@ Invariants:
   after the join, and only then serves reads. A peer that calls this node, but that this node can't reach, learns of
   the join from an answer instead. So the node also waits for that peer's next sync.
 - New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
-  a node that has the map from a leaving peer waits until discovery lists it: of two nodes that are each listed in their
-  own DNS answer, one finds the other.
+  a node that has the map from a leaving peer waits until discovery lists it. If two nodes do so, the later one finds
+  the earlier one in its DNS answer.
 - Strangers delay nothing: the join skips an address that refuses this node for good.
 """
 
@@ -23,7 +23,7 @@ from gossip.sync.peers.readiness import COPIED
 from gossip.sync.wire.messages import NodeMeta
 
 JOIN_SECONDS = 10.0
-"""Time limit of the join and of the sync after it. Both usually take milliseconds, or five seconds if a peer hangs."""
+"""How long the join and the sync after it may go without progress. Both usually take milliseconds."""
 
 UNREACHABLE_JOIN_SECONDS = 2.0
 """Seconds for which a node keeps trying to join unreachable addresses. A network policy may admit a new pod to some
@@ -68,6 +68,8 @@ class Join:
         self._deadline = self._began + JOIN_SECONDS
         self._joined: set[Address] = set()
         self._callers = {*callers}
+        self._told: set[int] = set()
+        """The callers that have got an answer since the join began. Their next request shows that they have read it."""
         self._excused: set[Address] = set()
         """The peers that don't admit this node yet, but are starting themselves. They will join this node."""
         self._unsynced: set[Address] = set()
@@ -81,7 +83,8 @@ class Join:
         if seconds >= DNS_LAG_SECONDS:
             return None
         for address, refusal in sorted(self._refusals().items()):
-            return f"the peer at {address} refuses this node: {refusal} {STRICT}"
+            reason = f"the peer at {address} refuses this node: {refusal} {STRICT}"
+            return f"{COPIED}, but {reason}" if self._sources.ready else reason
         has_only_leaving_sources = self._sources.leaving and not self._sources.staying
         if has_only_leaving_sources and seconds < search_seconds(self._discoveries, self._peers.includes_self()):
             return f"{COPIED} from a stopping peer, and is looking for other new nodes"
@@ -105,7 +108,12 @@ class Join:
     def next_peer(self) -> Address | None:
         """Returns a joined peer whose writes this node may lack, a healthy one if possible; None if there is none."""
         unsynced = (address for address in self._peers.best_first() if address in self._unsynced)
-        return next((at for at in unsynced if self._peers[at].is_presumed_alive or self._peers[at].is_leaving), None)
+        return next((at for at in unsynced if not self._peers[at].is_dead_or_left or self._peers[at].is_leaving), None)
+
+    def shortfall(self) -> str | None:
+        """Returns why the node may lack acked writes if the join ends now; None if it has them."""
+        address = self.next_peer() if self._sources.ready else None
+        return f"the sync with the peer at {address} after the join has failed" if address else None
 
     def _awaits_callers(self) -> bool:
         """Returns whether a peer may still skip this node in its writes, because the join has not reached it."""
@@ -124,7 +132,7 @@ class Join:
         self._deadline = self._now() + JOIN_SECONDS
 
     def on_joined(self, peers: Collection[Address], excused: Collection[Address]) -> None:
-        """Records that `peers` have answered this node's join, and that the `excused` need not."""
+        """Records that `peers` have answered this node's join. The `excused` are starting, so the join skips them."""
         self._excused.update(excused)
         self._joined.update(peers)
         self._unsynced.update(peers)
@@ -138,5 +146,7 @@ class Join:
 
     def on_request(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request. Its answer tells the peer that this node joins."""
-        if in_sync or peer.leaving:
+        if peer.leaving or (in_sync and peer.node_id in self._told):
             self._callers.discard(peer.node_id)
+        elif peer.node_id in self._callers:
+            self._told.add(peer.node_id)

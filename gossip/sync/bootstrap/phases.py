@@ -48,7 +48,7 @@ class Bootstrap:
     """What the node waits for, in words for clients and operators; None once it is READY."""
     _logged_reason: str | None
     _gave_up_because: str | None
-    """What the node was waiting for when a time limit ended the copy."""
+    """What the node was waiting for when a time limit ended the copy or the join."""
     _join: Join
     """Exists from the phase JOINING on."""
 
@@ -105,7 +105,7 @@ class Bootstrap:
             return self._join.next_peer() if self.phase is Phase.JOINING else None
 
     def has_failed(self, address: Address) -> bool:
-        """Returns whether another request to an address will probably bring as little as the last."""
+        """Returns whether the latest request to an address has failed, or its sync is stuck."""
         with self._lock:
             return (
                 self._copy.has_failed(address) if self.phase is Phase.COPYING else self._peers.failed_recently(address)
@@ -153,6 +153,7 @@ class Bootstrap:
         if reason := reason or self._join.awaits_peers():
             self.not_ready_reason = reason
         else:
+            self._gave_up_because = self._gave_up_because or self._join.shortfall()
             self._turn_ready()
 
     def _begin_copying(self) -> None:
@@ -187,7 +188,10 @@ class Bootstrap:
         """Records that a peer has sent entries, after which the map has `size` bytes. Returns whether that is progress
         of the bootstrap."""
         with self._lock:
-            return not self.is_ready and self._copy.on_entries(address, peer, size)
+            is_progress = not self.is_ready and self._copy.on_entries(address, peer, size)
+            if is_progress and self.phase is Phase.JOINING:
+                self._join.restart_timer()
+            return is_progress
 
     def on_exchange(self, address: Address, result: SyncResult) -> None:
         """Records a sync that this node began, and in which the peer answered each request."""
@@ -225,7 +229,7 @@ class Bootstrap:
                 self.round_is_due.set()
 
     def on_joined(self, peers: Collection[Address], excused: Collection[Address] = ()) -> None:
-        """Records that `peers` have answered this node's join, and that the `excused` need not."""
+        """Records that `peers` have answered this node's join. The `excused` are starting, so the join skips them."""
         with self._lock:
             if self.phase is Phase.JOINING:
                 self._join.on_joined(peers, excused)

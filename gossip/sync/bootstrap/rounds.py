@@ -76,7 +76,7 @@ class BootstrapRounds:
         return min(interval, MAX_INTERVAL_SECONDS) if is_retry else FAST_RETRY_SECONDS
 
     def _timeout(self, address: Address) -> float:
-        """Returns the seconds for a first answer. They are few, so that silent peers don't use up the time limits."""
+        """Returns the first request's timeout. It is short, so that silent peers don't use up the time limits."""
         if self._peers[address].state is State.UNREACHABLE:
             return PROBE_SECONDS
         return REQUEST_SECONDS if self._peers.failed_recently(address) else SILENCE_SECONDS

@@ -8,11 +8,11 @@ Each listed address has one `Verdict`. The first row that matches says how long 
 | verdicts | wait |
 | --- | --- |
 | strict: any HAS_MAP, STUCK or REFUSES, or a peer that has the map keeps calling | no limit |
-| any PENDING or SILENT, and no peer has answered yet | 10 s, or as long as a node searches that finds none |
+| any PENDING or SILENT, and no peer has answered yet | 10 s, or `lone_search_seconds` if that is longer |
 | any PENDING | 40 s |
-| more SILENT than there are new nodes: this one and the NO_MAP | 40 s |
+| SILENT > NO_MAP + 1: the silent pods outnumber the new ones | 40 s |
 | any SILENT | 5 s |
-| more DEAD than NO_MAP | as the last row, but at least 10 s if discovery may be outdated |
+| DEAD > NO_MAP | as the row below, but at least 10 s or `lone_search_seconds`, whichever is shorter |
 | otherwise | as long as discovery may find further peers |
 
 `_COUNTS_AS` says which row the other verdicts take.
@@ -49,7 +49,7 @@ class Verdict(Enum):
     SILENT = auto()
     """Connection attempts get no response, or a proxy says that nobody listens."""
     DEAD = auto()
-    """The host refuses connections."""
+    """The host refuses connections. Without the strict policy, a proxy's denial counts as that, too."""
     GONE = auto()
     """The node there has said that it belongs to another cluster, or has stopped."""
     NO_MAP = auto()
@@ -57,7 +57,7 @@ class Verdict(Enum):
     STARTING_REFUSER = auto()
     """The address refuses this node, but the node there says that it is starting."""
     REFUSES = auto()
-    """The address has given any other answer than a message."""
+    """The address has answered, but not with a peer's message."""
     HAS_MAP = auto()
     """The node there has a map, and the copy is under way or has failed."""
     STUCK = auto()
@@ -76,7 +76,7 @@ _COUNTS_AS = {
         Verdict.STUCK: Verdict.NO_MAP,
     },
 }
-"""With and without the strict policy: the verdicts that have no row of their own, and whose row they take."""
+"""By `is_strict`: what each verdict without a row of its own counts as."""
 
 
 class Finding(NamedTuple):

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 NEW_POD_SECONDS = 30.0
 """Seconds for which requests to a new pod may fail before a lone node takes that for a partition. That is less than the
-40 s after which a pod that reaches no peer starts alone."""
+40 s after which a pod whose packets are dropped starts alone. A firewall that rejects them looks like a slow start."""
 
 
 class MembershipView:

@@ -5,7 +5,7 @@
 | a node's 403 that names another cluster | `OtherCluster` | no |
 | no answer in time, or half an answer | `PeerTimedOut`, `PeerFault` | no sign of one |
 | the connection is closed, or a proxy's 502 to 504 | `NobodyListens` | no sign of one |
-| a node's other errors | `PeerRefused` and its subclasses | yes |
+| another error that nodes send to nodes | `PeerRefused` and its subclasses | yes |
 | a TLS error, or an answer without a valid signature | `TlsFailed`, `NotAuthenticated` | yes |
 | anything else | `UnexpectedAnswer` | yes |
 
@@ -23,6 +23,7 @@ from gossip.sync.wire.messages import (
     NOT_ADMITTED,
     OTHER_CLUSTER,
     CertificateExpired,
+    Denied,
     NobodyListens,
     NotAdmitted,
     NotAuthenticated,
@@ -71,7 +72,7 @@ def answer_fault(address: Address, head: ResponseHead, body: bytes) -> PeerFault
         return PeerBusy(message)
     if status in (502, 503, 504):
         return NobodyListens(f"{address} is not reachable: a proxy answered {_quote(status, text)}")
-    return UnexpectedAnswer(address, _quote(status, text))
+    return (Denied if status == 403 else UnexpectedAnswer)(address, _quote(status, text))
 
 
 def _quote(status: int, text: str) -> str:

@@ -97,6 +97,10 @@ class UnexpectedAnswer(PeerFault):
         )
 
 
+class Denied(UnexpectedAnswer):
+    """Something other than a node has answered 403."""
+
+
 class PeerRefused(PeerFault):
     """The peer answered with an error."""
 

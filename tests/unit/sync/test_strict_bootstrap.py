@@ -12,6 +12,7 @@ from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.wire.codec import MalformedMessage
 from gossip.sync.wire.messages import (
+    Denied,
     NobodyListens,
     NodeMeta,
     NotAdmitted,
@@ -30,7 +31,7 @@ from tests.support.fakes import FakeMonotonicClock
 
 OWN, A, B = (Address(f"10.0.0.{number}", 46747) for number in (1, 2, 3))
 IN_SYNC = SyncResult(NodeMeta("test", 2, 0, 0, 0, 1, leaving=False), in_sync=True)
-DENIED = UnexpectedAnswer(A, "403: RBAC: access denied")
+DENIED = Denied(A, "403: RBAC: access denied")
 REFUSALS = [DENIED, *(kind("no") for kind in (NotAdmitted, PeerBusy, SignatureRejected, TlsRequired, MalformedMessage))]
 
 
@@ -247,7 +248,9 @@ def test_failed_addresses_take_turns() -> None:
     assert asked in ([A, B] * 3, [B, A] * 3)
 
 
-@pytest.mark.parametrize(("fault", "says"), [(DENIED, Readiness.UNKNOWN), (PeerTimedOut, Readiness.HAS_MAP)])
+@pytest.mark.parametrize(
+    ("fault", "says"), [(UnexpectedAnswer(A, "404"), Readiness.UNKNOWN), (PeerTimedOut, Readiness.HAS_MAP)]
+)
 def test_best_effort_gives_up_after_40_seconds_whatever_it_hears(fault, says) -> None:
     case = Case(strict=False)
     case.dns_lists(OWN, A)
@@ -257,3 +260,12 @@ def test_best_effort_gives_up_after_40_seconds_whatever_it_hears(fault, says) ->
         case.bootstrap.on_message(IN_SYNC.peer, in_sync=False)
         reasons.append(case.reason_after(5))
     assert [reason and "10.0.0.2:46747" in reason for reason in reasons] == [True] * 7 + [None]
+
+
+def test_best_effort_starts_within_10_seconds_if_a_proxy_denies_it() -> None:
+    case = Case(strict=False)
+    case.dns_lists(OWN, A)
+    case.fail(A, DENIED)
+    assert "allow port 46747" in case.reason_after(9)
+    assert case.reason_after(1) is None
+    assert case.bootstrap.incomplete_reason == "the peer at 10.0.0.2:46747 did not give this node its whole map"

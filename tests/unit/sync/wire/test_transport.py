@@ -20,6 +20,7 @@ from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire import codec
 from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.messages import (
+    Denied,
     NobodyListens,
     NotAdmitted,
     NotAuthenticated,
@@ -89,9 +90,9 @@ ANSWERS = {
     "signature": (401, NODE, b"the signature is wrong\n", SignatureRejected),
     "not admitted": (503, NODE, NOT_LISTED, NotAdmitted),
     "overloaded node": (503, NODE, b"too many connections; try again later\n", PeerBusy),
-    "policy": (403, ENVOY, b"RBAC: access denied", UnexpectedAnswer),
-    "policy that looks like a node": (403, NODE, b"Forbidden\n", UnexpectedAnswer),
-    "policy without a text": (403, ENVOY, b"", UnexpectedAnswer),
+    "policy": (403, ENVOY, b"RBAC: access denied", Denied),
+    "policy that looks like a node": (403, NODE, b"Forbidden\n", Denied),
+    "policy without a text": (403, ENVOY, b"", Denied),
     "token wanted": (401, ENVOY, b"Jwt is missing", UnexpectedAnswer),
     "no route": (404, PAGE, b"<h1>Not Found</h1>", UnexpectedAnswer),
     "rate limit": (429, ENVOY, b"local_rate_limited", UnexpectedAnswer),
