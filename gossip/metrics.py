@@ -1,4 +1,4 @@
-"""A node's metrics: requests, exchanges with peers, replication lag, and the process's memory and file descriptors.
+"""A node's metrics: requests, syncs with peers, replication lag, and the process's memory and file descriptors.
 
 `gossip/frontends/http/reports/metrics.py` exports them. Invariants:
 - Lock-free counting: counting is on the hot path, so each thread adds to its own cell, and readers sum the cells.
@@ -38,7 +38,7 @@ class Counter:
 
 
 class LabelledCounter:
-    """A lock-free counter for each label of a fixed set, such as the protocols or the results of an exchange."""
+    """A lock-free counter for each label of a fixed set, such as the protocols or the results of a sync."""
 
     def __init__(self, *labels: str) -> None:
         self._counters = {label: Counter() for label in labels}
@@ -232,13 +232,13 @@ class Metrics:
         """Number of keys that memcached and Redis clients read and that had a value."""
         self.cache_misses = Counter()
         """Number of keys that memcached and Redis clients read and that had no value."""
-        self.exchanges_started = LabelledCounter("agreed", "complete", "partial")
-        """Number of anti-entropy exchanges that this node initiated and finished, by result: `agreed` (equal stores),
+        self.syncs_started = LabelledCounter("agreed", "complete", "partial")
+        """Number of syncs that this node initiated and finished, by result: `agreed` (equal stores),
         `complete` (equal but for writes made meanwhile) or `partial` (entries were left out or refused)."""
-        self.exchanges_failed = Counter()
-        """Number of anti-entropy exchanges that this node initiated and that failed because of the peer."""
-        self.exchanges_answered = Counter()
-        """Number of anti-entropy exchanges that peers initiated with this node."""
+        self.syncs_failed = Counter()
+        """Number of syncs that this node initiated and that failed because of the peer."""
+        self.syncs_answered = Counter()
+        """Number of syncs that peers initiated with this node."""
         self.bytes_sent = Counter()
         """Total bytes of the messages sent to peers, after compression."""
         self.bytes_received = Counter()

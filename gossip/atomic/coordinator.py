@@ -42,7 +42,9 @@ from gossip.clock import UnixMicros
 from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
-from gossip.sync.push.acks import Acks
+from gossip.sync.peers.membership_view import Roster
+from gossip.sync.push.wait_setting import MAJORITY
+from gossip.sync.wire.link import SECONDS_PER_ENTRY
 
 T = TypeVar("T")
 
@@ -59,7 +61,7 @@ FOLD_MARGIN_SECONDS = 1.25
 """Seconds of its lease that a fold must have left when it is stored, so that its commit arrives within the lease."""
 
 COMMIT_SECONDS = 3.0
-"""Seconds that a commit waits for acks at most. A peer that hangs is usually reported as failed after one second."""
+"""Seconds that a commit waits for acks at most, plus `SECONDS_PER_ENTRY`. A peer that hangs usually fails after one."""
 
 
 class Reply(NamedTuple):
@@ -118,7 +120,9 @@ Steps = Generator[Ask | Sleep | Execute | Claim, Replies, T]
 class Commit(NamedTuple):
     """The outcome of a command that has run."""
 
-    acks: Acks
+    acked_by: Set[int]
+    """Node IDs of the peers that have stored the writes. Without writes, of those that have reserved the keys."""
+    roster: Roster
     is_confirmed: bool
     """False if the writes were sent after the reservation had ended, or no required majority has acked them. They are
     stored at this node all the same."""
@@ -153,7 +157,7 @@ def healthy_peers(peers: Membership, with_copying: bool = False) -> list[Address
 
 def is_majority(nodes: int, peers: Membership) -> bool:
     """Whether this many nodes are more than half of the cluster."""
-    return 2 * nodes > 1 + peers.size()
+    return nodes - 1 >= MAJORITY.required_acks(peers.roster())
 
 
 class Coordinator:
@@ -213,7 +217,7 @@ class Coordinator:
         if written:
             return (yield from self._commit(written))
         yield from self._release(self._asked)
-        return Commit(Acks(max(0, len(self._grants) - 1), is_enough=True), True, self._skipped_peers)
+        return self._outcome(self._grants, is_confirmed=True)
 
     def _reserve_and_run(self) -> Steps[list[bytes]]:
         """Returns the keys that the command has written."""
@@ -351,8 +355,12 @@ class Coordinator:
         return is_majority(len(nodes), self._node.peers)
 
     def _is_still_majority(self, node_ids: Collection[int]) -> bool:
+        return len(node_ids) - 1 >= MAJORITY.required_acks(self._roster())
+
+    def _roster(self) -> Roster:
         # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
-        return 2 * len(node_ids) > min(self._cluster_size, 1 + self._node.peers.size())
+        roster = self._node.peers.roster()
+        return roster._replace(size=self._cluster_size - 1) if roster.size >= self._cluster_size else roster
 
     def _has_new_failure(self, replies: Replies) -> bool:
         """Whether any failure in `replies` is the first in a row at its peer, and that peer may still be running."""
@@ -432,7 +440,8 @@ class Coordinator:
     def _commit(self, written: Collection[bytes]) -> Steps[Commit]:
         """Sends the written keys' entries to all peers, and releases the keys."""
         node, grants, request = self._node, self._grants, self._release_request()
-        keys, deadline = entry_keys(node.store, self._differing.union(written)), node.now() + COMMIT_SECONDS
+        keys = entry_keys(node.store, self._differing.union(written))
+        deadline = node.now() + COMMIT_SECONDS + SECONDS_PER_ENTRY * len(keys)
         node.store.flush_counters()
         node.store.outbox.discard(keys)  # the entries travel with the commit, and need no push of their own
         own = Reply(node.store.node_id, node.participant.vote(node.store.node_id, request), entries=[])
@@ -453,7 +462,7 @@ class Coordinator:
         is_exclusive = confirmed == grants or node.now() < self._lease_end
         has_majority = self._is_still_majority(confirmed)
         is_confirmed = not has_lost_keys and (has_majority or (is_exclusive and not self._needs_majority))
-        peers = stored - {own.node_id}
-        has_all = node.peers.awaited().keys() <= peers and (bool(peers) or not node.peers.needs_any_ack())
-        acks = Acks(len(peers), is_enough=is_confirmed and (self._needs_majority or has_all))
-        return Commit(acks, is_confirmed, self._skipped_peers)
+        return self._outcome(stored, is_confirmed)
+
+    def _outcome(self, nodes: Set[int], is_confirmed: bool) -> Commit:
+        return Commit(nodes - {self._node.store.node_id}, self._roster(), is_confirmed, self._skipped_peers)

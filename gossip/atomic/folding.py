@@ -32,6 +32,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
+from gossip.sync.push.wait_setting import ALL
 
 MAX_FORMER_SHARDS = 4
 """A counter is folded once it has this many shards of former nodes."""
@@ -150,7 +151,7 @@ def _new_job(keys: Collection[bytes], previous: Job | None) -> Job:
         keys={*keys},
         command=partial(_fold, keys),
         takes_draft=True,
-        needs_majority=False,
+        wait=ALL,
         needs_consent=True,
         timeout_seconds=RESERVE_SECONDS,
         is_slow=True,

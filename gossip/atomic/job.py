@@ -11,6 +11,7 @@ from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, KeysBusy
 from gossip.clock import MonotonicSeconds
 from gossip.sync.push.acks import Acks
+from gossip.sync.push.wait_setting import MAJORITY, WaitSetting
 
 MAX_UNANSWERED_BYTES = 2 * 2**20
 """Once a pipeline's jobs have used values of this many bytes, its next jobs wait until the client has the replies."""
@@ -26,7 +27,7 @@ class Job:
     """Gets a view of a draft. It may be called several times, so it must change nothing else."""
     takes_draft: bool = False
     """Whether the command gets the draft itself instead of a view."""
-    needs_majority: bool
+    wait: WaitSetting
     needs_consent: bool = False
     """Whether each node must consent, as for a fold (`folding.py`). Such a job must be slow, so that it runs alone."""
     timeout_seconds: float
@@ -87,6 +88,11 @@ class Job:
     """Bytes of the values that this job and the jobs before it in the pipeline have used."""
     is_answered: bool = False
     """Whether the client has taken the outcome, or has gone. Only the client's thread sets this."""
+
+    @property
+    def needs_majority(self) -> bool:
+        """Whether the job fails if only a minority reserves its keys."""
+        return self.wait is MAJORITY
 
     @property
     def waits_for_client(self) -> bool:

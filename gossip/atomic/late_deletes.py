@@ -35,7 +35,7 @@ class LateDeletes:
             keys=keys,
             command=partial(_delete, keys),
             takes_draft=True,
-            needs_majority=self.job.needs_majority,
+            wait=self.job.wait,
             timeout_seconds=self.job.timeout_seconds,
             is_slow=True,
         )

@@ -42,6 +42,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
 
 MIN_ATTEMPT_SECONDS = 0.5
@@ -267,10 +268,11 @@ class Scheduler:
     def _on_commit(self, group: Group, commit: Commit) -> None:
         for job in group.jobs:
             job.skipped_peers = commit.skipped_peers if job.has_run else ()
+            is_enough = True
             if job.has_written:
-                job.acks, job.is_confirmed = commit.acks, commit.is_confirmed
-            else:
-                job.acks = commit.acks._replace(is_enough=True)
+                job.is_confirmed = commit.is_confirmed
+                is_enough = commit.is_confirmed and job.wait.is_enough(commit.acked_by, commit.roster)
+            job.acks = Acks(len(commit.acked_by), is_enough)
             if job.late_deletes:
                 self._submit_batch(LateDeletes(job))
             elif job.has_run:

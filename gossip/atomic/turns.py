@@ -15,7 +15,8 @@ from gossip.clock import MonotonicSeconds
 ROUND_TRIPS_PER_TURN = 3
 """The length of a turn, in which a node's request must reach the other nodes, as a multiple of the shortest recent
 round trip. The minimum is used so that a throttled pod doesn't lengthen each turn."""
-MIN_TURN_SECONDS, MAX_TURN_SECONDS = 0.003, 0.03
+SHORTEST_TURN, LONGEST_TURN = 0.003, 0.03
+"""Bounds on a turn, in seconds."""
 
 _RECENT_ROUND_TRIPS = 8
 
@@ -86,7 +87,7 @@ class Turns:
             return 0.0
         with self._lock:
             now = self._now()
-            turn = min(max(MIN_TURN_SECONDS, ROUND_TRIPS_PER_TURN * min(self._round_trips)), MAX_TURN_SECONDS)
+            turn = min(max(SHORTEST_TURN, ROUND_TRIPS_PER_TURN * min(self._round_trips)), LONGEST_TURN)
             starts = [line.released_at + turn * self._rank(line, now) for line in self._lines_of(keys, now)]
             return max(starts, default=now) - now
 

@@ -38,6 +38,7 @@ from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
+from gossip.sync.push.wait_setting import MAJORITY
 
 ANNOUNCEMENT_KEY = b"\0policy"
 _HEARTBEAT = ALLKEYS_LRU.name.encode()
@@ -64,7 +65,7 @@ class Converter:
         """Call this while the store is empty. `executor` is the node's, and `record` is a new one."""
         self._store = store
         self._policy = POLICIES[store.eviction_policy]
-        self._executor = executor.for_client(Client("majority", record, on_missing_acks=lambda *_: None))
+        self._executor = executor.for_client(Client(MAJORITY, record, on_missing_acks=lambda *_: None))
         self._silence_ticks = max(MIN_SILENT_TICKS, math.ceil(SILENT_ROUNDS * gossip_interval))
         self._heartbeat: WriteId | None = None
         """The latest heartbeat that this node has seen."""
@@ -143,7 +144,7 @@ class Converter:
         first = random.randrange(SCAN_CURSORS)
         for cursor, end in ((first, SCAN_CURSORS), (0, first)):
             while cursor < end:
-                keys, cursor = self._executor.admit(READ).scan(cursor, MAX_SHORT_WRITES)
+                keys, cursor = self._executor.replica_for(READ).scan(cursor, MAX_SHORT_WRITES)
                 yield keys
                 cursor = cursor or SCAN_CURSORS
 
@@ -161,7 +162,7 @@ class Converter:
 
     def _batches(self, keys: Sequence[bytes]) -> Iterator[list[bytes]]:
         """Yields those of the keys whose values need converting, in batches."""
-        keyspace, batch, size = self._executor.admit(READ), [], 0
+        keyspace, batch, size = self._executor.replica_for(READ), [], 0
         for key in keys:
             if (entry := keyspace.peek(key)) and self._policy.must_convert(entry):
                 batch.append(key)

@@ -13,6 +13,7 @@ from gossip.keyspace.effect import Traits
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WriteRecord
 from gossip.net.blocking import require_worker
 from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.wait_setting import WaitSetting
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -116,9 +117,9 @@ class PendingAcks(Pending[T]):
     _write: PendingWrite
 
     def __init__(
-        self, result: T, record: WriteRecord, wanted: str, seconds: float, report: Callable[[Acks], object]
+        self, result: T, record: WriteRecord, wanted: WaitSetting, seconds: float, report: Callable[[Acks], object]
     ) -> None:
-        """`wanted` is the wait setting, and `seconds` is the timeout. `report` gets the acks."""
+        """`seconds` is the timeout. `report` gets the acks."""
         self._result: Any = result
         self._record = record
         self._wanted = wanted

@@ -10,6 +10,7 @@ from gossip.store.entries.attributes import has_revision
 from gossip.store.outbox import BATCH_KEYS
 from gossip.store.store import Store
 from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.wait_setting import ALL, NO_WAIT, WaitSetting
 
 WAIT_SECONDS, MAX_WAIT_SECONDS = 1.0, 30.0
 """Seconds that a write waits for acks by default, and the most that a client may ask for."""
@@ -77,11 +78,11 @@ class WriteRecord:
         """Whether the writes to wait for have too many keys for one message, so that `replicate` must batch them."""
         return len(self._claimed) > BATCH_KEYS
 
-    def start(self, wanted: str, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
+    def start(self, wanted: WaitSetting, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
         """Sends the client's new writes to the peers, and returns at once. Pass the result to `finish` for the acks.
 
-        `wanted` is how many peers must ack: a number, `majority` or `all`. `deadline` is the monotonic time, in
-        seconds, at which the wait ends. `on_done` is called on another thread if the wait ends earlier.
+        `deadline` is the monotonic time, in seconds, at which the wait ends. `on_done` is called on another thread if
+        the wait ends earlier.
         """
         write = PendingWrite(self._take_claimed(), wanted, deadline, on_done)
         self._replicate(write)
@@ -94,8 +95,8 @@ class WriteRecord:
             self._note_unacked(write.keys, frozenset(write.acked_by))
         return acks
 
-    def replicate(self, wanted: str, seconds: float) -> Acks:
-        """Sends the client's new writes, and blocks until `wanted` peers (a number, `majority` or `all`) ack them.
+    def replicate(self, wanted: WaitSetting, seconds: float) -> Acks:
+        """Sends the client's new writes, and blocks until they have the acks that `wanted` asks for.
 
         Each batch of keys has a timeout of `seconds`, so that a large write fails only if the peers stop making
         progress. Returns how many peers have acked, and whether they are enough.
@@ -156,7 +157,7 @@ class WriteRecord:
         if have_unlisted is not None and len(have_unlisted) < (needed or cluster):
             keys, have_unlisted = self._keys_changed_since(self._acked_until), None
         deadline = time.monotonic() + seconds
-        acks, is_enough = self._send(keys, str(needed or "all"), seconds, seconds)
+        acks, is_enough = self._send(keys, WaitSetting(needed) if needed else ALL, seconds, seconds)
         while True:
             have_all = _common(have_unlisted, _peers_with_all(acks)) | (self._have_all or frozenset())
             if not is_enough or len(have_all) >= needed or time.monotonic() >= deadline:
@@ -183,9 +184,9 @@ class WriteRecord:
         self._unacked, self._unacked_bytes, self._have_unlisted = set(), 0, self._have_all
 
     def _send(
-        self, keys: Iterable[bytes], wanted: str, seconds: float, total_seconds: float
+        self, keys: Iterable[bytes], wanted: WaitSetting, seconds: float, total_seconds: float
     ) -> tuple[list[Collection[int]], bool]:
-        """Sends the entries of `keys` in batches, and waits for acks from `wanted` peers: a number, `majority`, `all`.
+        """Sends the entries of `keys` in batches, and waits for the acks that `wanted` asks for.
 
         The timeout is `seconds` for each batch, and `total_seconds` for all together. Returns for each batch the IDs of
         the peers that have acked it, which may still grow, and whether every batch had enough acks.
@@ -198,9 +199,9 @@ class WriteRecord:
             # After a timeout, wait only for as many peers as have acked all batches of keys so far, so that a hung peer
             # does not cost one timeout per batch.
             if not is_enough:
-                wanted = str(len(_peers_with_all(acks)))
+                wanted = WaitSetting(len(_peers_with_all(acks)))
             left = min(seconds, deadline - time.monotonic())
-            if acks and (left <= 0 or (not is_enough and wanted == "0")):
+            if acks and (left <= 0 or (not is_enough and wanted == NO_WAIT)):
                 # Give up with keys unsent. One empty set of acks tells the caller that no peer has all the keys.
                 return [()], False
             write = PendingWrite(batch, wanted, time.monotonic() + left)

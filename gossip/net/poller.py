@@ -14,7 +14,7 @@ from gossip.net.limits import Limits
 from gossip.net.polling import READ, WRITE, Waker, new_selector, wake_after_turn
 
 _UNUSED_SECONDS = 1.0
-"""Minimum idle seconds before a connection may be closed to admit a new one. A more recently used connection may
+"""Minimum idle seconds before a connection may be closed for a new one. A more recently used connection may
 have its next request in flight."""
 
 

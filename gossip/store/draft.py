@@ -339,7 +339,7 @@ class Draft:
         items = {key: state.item for key, state in self._keys.items() if state.item and not state.is_fold}
         folds = {key: state.item for key, state in self._keys.items() if state.item and state.is_fold}
         replayed = {key: state for key, state in self._keys.items() if state.replays}
-        with self._store.capacity.admit(self._sizes()):
+        with self._store.capacity.checked_once(self._sizes()):
             self._store.write_at(self._stamp, self._store.node_id, items)
             if folds:
                 self._store.write_at(self._stamp, FOLD_ORIGIN, folds)
@@ -348,9 +348,9 @@ class Draft:
         return [*(items | folds | replayed)]
 
     def _sizes(self) -> dict[bytes, int]:
-        """Returns the sizes for `Capacity.admit`: of the written values, the deleted values, and the new shards.
+        """Returns the sizes for `Capacity.checked_once`: of the written values, the deleted values, and the new shards.
 
-        TTL changes and increments of an existing shard take a few bytes per key, once, so a full store admits them.
+        TTL changes and increments of an existing shard take a few bytes per key, once, so a full store allows them.
         """
         store, sizes = self._store, {}
         for key, state in self._keys.items():

@@ -1,7 +1,9 @@
 """The exceptions with which the store refuses a client's write."""
 
+from collections.abc import Mapping
 from typing import TypeVar
 
+T = TypeVar("T")
 E = TypeVar("E", bound=Exception)
 
 
@@ -40,3 +42,14 @@ def detached(error: E) -> E:
     """
     error.__traceback__ = error.__context__ = error.__cause__ = None
     return error
+
+
+def row_for(error: WriteRefused, table: Mapping[type[WriteRefused], T]) -> T:
+    """Returns the row of a protocol's table for the error's class, or else for its nearest base class.
+
+    No table has a row for WriteRefused itself, so a new kind of refusal needs one in each (`test_refusal_tables.py`).
+    """
+    for kind in type(error).__mro__:
+        if kind in table:
+            return table[kind]
+    raise LookupError(f"this protocol has no reply for {type(error).__name__}")

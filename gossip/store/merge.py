@@ -135,13 +135,13 @@ class Merger:
                 # this node still has that entry, drop it, or it would look like a write that resets the counter.
                 self._restart_guard.drop_leftover(key, entry, now)
             if is_internal:
-                admitted = self._counters.admit(key, entry, now)
-                if admitted is None:
+                screened = self._counters.screen(key, entry, now)
+                if screened is None:
                     result.stale += 1
                     continue
-                if admitted.write_id != entry.write_id:
+                if screened.write_id != entry.write_id:
                     result.changed.append(key)
-                entry = admitted
+                entry = screened
             self._merge_entry(key, entry, now, result)
 
     def _merge_entry(self, key: bytes, entry: Entry, now: UnixMicros, result: MergeResult) -> None:
@@ -154,7 +154,7 @@ class Merger:
             entry = entry._replace(value=None)
         winner = self._resolve(key, entry, old, now, result)
         if winner and used:
-            winner = self._evictor.admit(key, winner, used, old)
+            winner = self._evictor.screen(key, winner, used, old)
         if winner is None:
             result.stale += 1
             return

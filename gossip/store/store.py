@@ -355,7 +355,7 @@ class Store:
 
         The change wins over the same value on other nodes, but not over a newer write or delete, and loses no
         increment. `write_of` and `version_of` return the same as before. `change` gets the entry that a client sees,
-        with only the attributes that clients control. A full store admits the change, because a TTL is how its room
+        with only the attributes that clients control. A full store allows the change, because a TTL is how its room
         gets freed. Raises StoreDraining or ConditionFailed.
         """
         with self.lock:
@@ -506,7 +506,7 @@ class Store:
                     entry = Entry(stamp, origin, value, self.expiry.inherit(key, old, attributes))
                     near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
                     if used := last_use(entry):
-                        entry = self.cache.admit(key, entry, used, old)
+                        entry = self.cache.screen(key, entry, used, old)
                 if entry:
                     table.set(key, entry)
                     table.recent.append(key)

@@ -1,15 +1,15 @@
 """Anti-entropy: two nodes compare their Merkle trees and send each other the entries that differ.
 
-An *exchange* consists of one or more *comparisons*. A comparison starts at the root of the tree, and each answer
+A *sync* consists of one or more *comparisons*. A comparison starts at the root of the tree, and each answer
 descends one level, until a node has nothing to add. Both nodes answer by the same rules, which `MessageBuilder`
-implements and the section "Exchange" of `docs/protocol.md` specifies. This module does no I/O.
+implements and the section "Sync" of `docs/protocol.md` specifies. This module does no I/O.
 
 Invariants:
 
-- Convergence: after an exchange without concurrent writes or faults, both stores have the same fingerprint.
-- Stateless responder: the node that answers keeps no state between the messages of an exchange.
+- Convergence: after a sync without concurrent writes or faults, both stores have the same fingerprint.
+- Stateless responder: the node that answers keeps no state between the messages of a sync.
 - Progress: a full message is flagged as truncated, but always has its first hashes, digest, key or entry. The
-  exchange then repeats the comparison, and finds fewer differences each time.
+  sync then repeats the comparison, and finds fewer differences each time.
 """
 
 import random
@@ -54,16 +54,16 @@ Merge = Callable[[list[tuple[bytes, Entry]]], MergeResult]
 """Merges a peer's (key, entry) pairs into the store."""
 
 
-class Exchange:
-    """An anti-entropy exchange that this node begins. The caller sends each message and passes the answer back:
+class Sync:
+    """A sync that this node begins. The caller sends each message and passes the answer back:
 
-    while exchange.message:
-        exchange.receive(send(exchange.message))
+    while sync.message:
+        sync.receive(send(sync.message))
     """
 
     def __init__(self, messages: Generator[Message, Message, None], result: SyncResult) -> None:
         self.result = result
-        """The entry counts and outcome of the anti-entropy exchange so far; updated with each answer."""
+        """The entry counts and outcome of the sync so far; updated with each answer."""
         self.message: Message | None = next(messages)
         """The next request to send to the peer; None once the sync with it is over. A request with `opening` set starts
         comparing the two maps from scratch, so the caller may stop before sending it and leaves no step half done."""
@@ -107,13 +107,13 @@ class AntiEntropy:
         self._push_meta: NodeMeta | None = None
         """This node's metadata as sent in its latest push; reused for up to `PUSH_META_TTL_MICROS`."""
 
-    def begin(self, leaving: bool = False) -> Exchange:
-        """Returns a new anti-entropy exchange, which runs until both nodes are in sync or it makes no progress.
+    def begin(self, leaving: bool = False) -> Sync:
+        """Returns a new sync, which runs until both nodes are in sync or it makes no progress.
 
-        A `leaving` node may run out of time, so its exchange sends the node's most recent writes first.
+        A `leaving` node may run out of time, so its sync sends the node's most recent writes first.
         """
         result = SyncResult()
-        return Exchange(self._hand_off(result) if leaving else self._sync(result), result)
+        return Sync(self._hand_off(result) if leaving else self._sync(result), result)
 
     def _sync(self, result: SyncResult) -> Generator[Message, Message, None]:
         """Yields the requests of one Merkle tree comparison after another while they make progress, and updates

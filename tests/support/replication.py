@@ -14,6 +14,7 @@ from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.pusher import Pusher
+from gossip.sync.push.wait_setting import WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerDead, PeerFault
 from tests.support.fakes import FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
@@ -70,7 +71,7 @@ class Cluster:
 
     def replicate(self, keys, wanted, seconds=1.0):
         self.store.outbox.claim(keys)
-        write = Write(keys, wanted, self.clock.now + seconds)
+        write = Write(keys, WaitSetting.parse(wanted), self.clock.now + seconds)
         self.group_commit.submit(write)
         return write
 

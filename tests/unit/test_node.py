@@ -119,7 +119,7 @@ def test_stopping_node_hands_over_its_last_write_and_ends_its_threads() -> None:
         second = make_node(PEERS=address(first), GOSSIP_INTERVAL="3600")
         before = set(threading.enumerate())
         second.start()
-        wait_until(lambda: second.metrics.exchanges_started.total)
+        wait_until(lambda: second.metrics.syncs_started.total)
         second.store.put(b"late", b"write")
         second.stop()
         assert get_from_client_port(first, "/map?k=late") == (200, "late=write\n")

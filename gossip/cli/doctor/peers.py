@@ -239,7 +239,7 @@ class PeerCheck:
             return str(fault)
         if isinstance(fault, TlsRequired):
             settings = "PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA"
-            return f"it requires TLS, which is not set up here: set {settings} on all nodes"
+            return f"it requires TLS, which is not set up here: set {settings} on all nodes ({fault})"
         if isinstance(fault, TlsFailed):
             return (
                 "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, "

@@ -27,6 +27,7 @@ from gossip.net.limits import raise_open_files_limit
 from gossip.setting_warnings import find_setting_warnings
 from gossip.settings import SETTINGS, SettingError, Settings, load_settings
 from gossip.sync.push.links import MAX_LINKS
+from gossip.sync.push.wait_setting import ALL, WaitSetting
 
 _NO_NODE = ok("node", "no node runs here")
 
@@ -129,7 +130,7 @@ def check_waits(settings: Settings, addresses: Sequence[Address]) -> Iterator[Fi
     """
     pods = max(Counter(":" in address.host for address in addresses).values(), default=0)
     for protocol, wait in (("REDIS", settings.redis_wait), ("MEMCACHED", settings.memcached_wait)):
-        if pods > MAX_LINKS and wait == "all" and f"{protocol}_PORT" in settings.ports:
+        if pods > MAX_LINKS and WaitSetting.parse(wait) is ALL and f"{protocol}_PORT" in settings.ports:
             yield warning(
                 f"{protocol}_WAIT",
                 f"each write waits for all {pods} pods, which is slow with more than {MAX_LINKS}: set a number such as "

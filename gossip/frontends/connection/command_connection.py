@@ -14,7 +14,7 @@
 - Pipelining: many clients send a whole pipeline before they read. If input piles up behind unsent replies, commands run
   despite the backpressure, and their replies are queued within the limits of `memory.py`.
 - Shares: a large command acquires memory before it is received (`input_share.py`), and a large reply before it is built
-  (`admission.py`). The connection releases both.
+  (`shares.py`). The connection releases both.
 - Load shedding: if the client still doesn't read when that queue is full, its remaining commands get an error instead
   of running. The connection stays open, because clients resend a pipeline whose connection was lost.
 """
@@ -111,8 +111,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._state = SERVING
         self._postponed: Request | _NoCommand | None = None
         """Parsed input that waits until the pipeline is answered."""
-        self._keyspace = self._executor.admit(NONE)
-        """The local replica, for the handlers of the commands that the executor has admitted."""
+        self._keyspace = self._executor.replica_for(NONE)
+        """The local replica, for the handlers of the commands that `replica_for` has allowed."""
         self._input_share = InputShare(server.memory_budgets.for_client(address))
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
@@ -181,7 +181,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Returns the command in a packet that is exactly one GET or SET of a key; otherwise None.
 
         The command then skips `_dispatch`, so it may need only the checks of `_run_fast_path`: the client is logged in,
-        and the executor admits a read.
+        and the executor allows a read.
         """
 
     def _session_bytes(self) -> int:
@@ -242,7 +242,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if command is None or self._memory.total > self._memory.tight_bytes:
             return False
         try:
-            self._executor.admit(READ)
+            self._executor.replica_for(READ)
         except NeedsThread:
             return False
         label, handler, args, key = command

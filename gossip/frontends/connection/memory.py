@@ -5,7 +5,7 @@ unparsed input. Invariants:
 
 - Shared objects count once: a value or message that is queued for several clients is in memory once, and so it is in
   the total once.
-- Wait first: a command that needs much memory acquires it before it runs (`admission.py`), and so waits while other
+- Wait first: a command that needs much memory acquires it before it runs (`shares.py`), and so waits while other
   clients read their replies.
 - Largest client first: above the limit, the client with the largest account is disconnected, as by Redis'
   `maxmemory-clients`. So a client that holds little memory is never refused because of one that holds much. But
@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from gossip.clock import MonotonicSeconds
-from gossip.frontends.connection.admission import Admission, ShareHolder
+from gossip.frontends.connection.shares import ShareHolder, Shares
 from gossip.metrics import Counter
 from gossip.net.limits import SMALL_BODY_BYTES
 
@@ -62,7 +62,7 @@ class ClientMemory:
         disconnected."""
         self.tight_bytes = max_reply_bytes // 2
         """Above this total, memory is *tight*: even a command as quick as GET acquires a share for a large reply."""
-        self.admission = Admission(self._free_for_shares, self._draining_bytes, self._make_room)
+        self.shares = Shares(self._free_for_shares, self._draining_bytes, self._make_room)
         self.total = 0
         self.lock = threading.Lock()
         self.accounts: set[Account] = set()
@@ -164,14 +164,14 @@ class Account:
     def acquire_share(self, size: int, is_slow: bool) -> None:
         """Acquires memory for a command that will build about `size` bytes. Blocks, or raises NeedsThread."""
         if size > SMALL_BODY_BYTES:
-            self._memory.admission.acquire(self, min(size, self._memory.max_reply_bytes), is_slow, self._send_replies)
+            self._memory.shares.acquire(self, min(size, self._memory.max_reply_bytes), is_slow, self._send_replies)
             self.has_share = True
 
     def release_share(self) -> None:
         """Releases all that `acquire_share` has acquired."""
         if self.has_share:
             self.has_share = False
-            self._memory.admission.release(self)
+            self._memory.shares.release(self)
 
     def note_backlog(self, has_backlog: bool) -> None:
         """Notes that the client has read some of its unsent replies, or that the first of them was just queued."""

@@ -13,6 +13,7 @@ from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.net.listen import open_servers
 from gossip.net.server import ConnectionClass, Server
 from gossip.settings import Settings
+from gossip.sync.push.wait_setting import NO_WAIT, WaitSetting
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -25,7 +26,7 @@ class Port(NamedTuple):
     services: Services
     memory: ClientMemory
     tokens: Tokens = no_tokens
-    wait: str = "0"
+    wait: WaitSetting = NO_WAIT
     """How many peers must ack a write before its reply: a number, `majority` or `all`."""
     logs_commands: bool = False
     """Whether each command is written to the access log."""

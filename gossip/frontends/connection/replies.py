@@ -23,6 +23,7 @@ from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.metrics import OTHER_METHOD, Tally
 from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.wait_setting import WaitSetting
 
 MAX_HELD_BYTES = 1024 * 1024
 """A pipeline pauses once the replies that wait for acks, plus the commands received meanwhile, take this many bytes.
@@ -184,7 +185,7 @@ class Replies:
         """
         if self._unsent_deadline < math.inf:
             is_impatient = self.impatient_until > time.monotonic()
-            wanted = str(self._reachable_peers) if is_impatient else self._port.wait
+            wanted = WaitSetting(self._reachable_peers) if is_impatient else self._port.wait
             self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
         # No new writes, only replies to reads: they go to the client once its preceding write is acked.
         elif self._unsent:

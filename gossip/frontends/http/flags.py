@@ -94,9 +94,9 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
     except HttpError as error:
         return _json_response(400, {"key": name, "errorCode": "GENERAL", "errorDetails": str(error)})
     name = _name(key)
-    entry = services.executor.admit(READ).get(key)
+    entry = services.executor.replica_for(READ).get(key)
     size = max(request.head.framing.length or 0, len(entry.value or b"") if entry else 0)
-    services.executor.admit(NONE, is_slow=size > _EVENT_LOOP_BYTES)
+    services.executor.replica_for(NONE, is_slow=size > _EVENT_LOOP_BYTES)
     try:
         _check_context(request)
         if entry is None:
@@ -113,7 +113,7 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
 
 def evaluate_flags(services: ApiServices, request: Request) -> Response:
     """Returns all feature flags in OpenFeature's format (OFREP), or 304 if the client's ETag is still current."""
-    store, keyspace, arrival = services.store, services.executor.admit(READ), services.monotonic()
+    store, keyspace, arrival = services.store, services.executor.replica_for(READ), services.monotonic()
 
     def read() -> _Evaluation:
         """Builds the JSON of all feature flags, or reuses JSON that was read after this request had arrived.

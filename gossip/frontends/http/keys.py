@@ -14,6 +14,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.store.entries.entry import Entry, entry_size
@@ -45,7 +46,7 @@ def list_keys(services: ApiServices, request: Request) -> Response:
     limit = _parse_limit(parameters)
     with_values = parse_switch(parameters, "values", "the response includes the values")
     prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
-    keyspace = services.executor.admit(READ)
+    keyspace = services.executor.replica_for(READ)
 
     def read() -> _Page:
         with _build_lock:
@@ -65,7 +66,7 @@ def _explain_no_match(prefix: bytes, response: Response) -> Response:
     return with_warnings(["a prefix is no pattern; leave the * out"], response) if prefix.endswith(b"*") else response
 
 
-def entries_with_prefix(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
+def entries_with_prefix(keyspace: ReplicaKeyspace, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
     """Yields (key, entry) in key order for each key that has a value, starts with `prefix` and sorts after `after`."""
     for key in keyspace.sorted_keys(prefix, after, DEFAULT_LIMIT):
         entry = keyspace.peek(key)
@@ -73,7 +74,7 @@ def entries_with_prefix(keyspace: Keyspace, prefix: bytes, after: bytes = b"") -
             yield key, entry
 
 
-def _read_page(keyspace: Keyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
+def _read_page(keyspace: ReplicaKeyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
     page: dict[bytes, Entry] = {}
     size = 0
     for key, entry in entries_with_prefix(keyspace, prefix, after):
@@ -121,8 +122,10 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
     if len(all_values(request.head.query, "prefix")) > 1:
         raise HttpError(422, "give one prefix; send a request for each")
 
+    write = Write(services, parameters, READ_WRITE)
+
     def delete(keyspace: Keyspace) -> dict[str, object]:
-        keys = itertools.islice(keyspace.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
+        keys = itertools.islice(write.replica.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
         deleted = seen = 0
         last = b""
         while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
@@ -136,4 +139,4 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
     def respond(result: dict[str, object]) -> Response:
         return json_response(result) if result["deleted"] else _explain_no_match(prefix, json_response(result))
 
-    return Write(services, parameters, READ_WRITE).run(delete, (), respond)
+    return write.run(delete, (), respond)

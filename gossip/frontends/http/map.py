@@ -69,8 +69,8 @@ def read_values(services: ApiServices, request: Request) -> Response:
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
-        return _read_json(services.executor.admit(READ, len(keys) > _FEW_KEYS), request, keys)
-    keyspace = services.executor.admit(READ, len(keys) > _MAX_SHORT_KEYS)
+        return _read_json(services.executor.replica_for(READ, len(keys) > _FEW_KEYS), request, keys)
+    keyspace = services.executor.replica_for(READ, len(keys) > _MAX_SHORT_KEYS)
     lines = _lines(request, keyspace.get_many(keys))
     if lines is None:
         require_worker()
@@ -167,7 +167,7 @@ def write_key(services: ApiServices, request: Request) -> Response:
         return _write(services, request, keys[0], parameters)
     if services.store.draining:
         raise StoreDraining
-    created = services.executor.admit(OVERWRITE).put(keys[0], request.body)[1]
+    created = services.executor.replica_for(OVERWRITE).put(keys[0], request.body)[1]
     return _CREATED if created else _OVERWRITTEN
 
 
@@ -218,7 +218,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
 
 def read_value(services: ApiServices, request: Request) -> Response:
     """Returns the raw value of the key in the path: 404 if it has none, or 304 if the client already has the value."""
-    key, keyspace = _path_key(request), services.executor.admit(READ)
+    key, keyspace = _path_key(request), services.executor.replica_for(READ)
     entry = keyspace.get(key)
     if entry and len(entry.value or b"") > _UNCHARGED_VALUE_BYTES:
         require_worker()

@@ -23,7 +23,7 @@ from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError, Response
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
-from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
+from gossip.pubsub.errors import PublicationTooLong
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 
@@ -34,10 +34,6 @@ _NAME_BYTES = SUBSCRIPTION_BYTES + 100
 """Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
 
 _TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
-_TOO_MANY = (
-    "too many messages: those of the last two seconds may take a sixteenth of MAX_STORE_BYTES; publish fewer, or raise "
-    "it on all nodes"
-)
 _CONNECTED = b": connected\n\n"
 """The server-sent events comment that tells a client that its subscriptions are active."""
 _KEEPALIVE = b":\n\n"
@@ -64,8 +60,6 @@ def publish(services: ApiServices, request: Request) -> Response:
             broker.publish(channel, request.body)
     except PublicationTooLong:
         raise HttpError(413, _TOO_LONG.format(services.broker.bridge.max_message_bytes - len(channel))) from None
-    except PublishBufferFull:
-        raise HttpError(503, _TOO_MANY, (("Retry-After", "1"),)) from None
     return _SENT
 
 

@@ -28,7 +28,7 @@ def limit_rate(services: ApiServices, request: Request) -> Response:
     quota, per, cost, policy = _parse_policy(
         parameters.get("max", ""), parameters.get("per", ""), parameters.get("cost", "1")
     )
-    is_allowed, available, seconds = services.executor.admit(NONE).count_request(keys[0], quota, per, cost)
+    is_allowed, available, seconds = services.executor.replica_for(NONE).count_request(keys[0], quota, per, cost)
     state = ("RateLimit", f'"default";a={available};w={min(seconds, per)}')
     if is_allowed:
         return Response(200, headers=(policy, state))

@@ -265,7 +265,7 @@ def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Respo
     def answer(request: Request) -> Response:
         try:
             if is_slow and (is_slow is True or is_slow(request.head)):
-                services.executor.admit(NONE, is_slow=True)
+                services.executor.replica_for(NONE, is_slow=True)
             return handler(services, request)
         except WriteRefused as error:
             raise refusal_error(services.store, error) from None

@@ -76,7 +76,7 @@ def export_records(services: ApiServices, request: Request) -> Response:
     key can be longer than a URL.
     """
     prefix = parse_query(request.head.query).parameters.get("prefix", "").encode()
-    keyspace, after = services.executor.admit(READ), request.body
+    keyspace, after = services.executor.replica_for(READ), request.body
 
     def read_page() -> list[tuple[bytes, Entry]]:
         page, size = [], 0

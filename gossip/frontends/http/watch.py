@@ -46,7 +46,7 @@ class Watcher:
 
         If `last` is None, the stream begins with a `reset` event, which tells the client to read its keys again.
         `poll_until` is when a long poll ends without events, in monotonic seconds, or None for an endless stream. No
-        events are sent until `executor` admits reads.
+        events are sent until `executor` allows reads.
         """
         self.events = events
         self._filter = filter

@@ -6,12 +6,12 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.conditions import condition_failed
-from gossip.frontends.http.formats.parameters import parse_seconds
+from gossip.frontends.http.formats.parameters import key_error, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.attributes import (
     Attributes,
@@ -19,16 +19,29 @@ from gossip.keyspace.attributes import (
 )
 from gossip.keyspace.effect import CONDITIONAL, PLAIN, Effect, Traits
 from gossip.keyspace.executor import Client, NotBootstrapped
+from gossip.keyspace.keys import InvalidKey
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import NO_ACKS_NEEDED, Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.settings import PEER_COUNT
+from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS
-from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, StoreFull, WriteRefused
+from gossip.store.errors import (
+    ConditionFailed,
+    IsCounter,
+    NotAnInteger,
+    OutOfRange,
+    StoreDraining,
+    StoreFull,
+    WriteRefused,
+    row_for,
+)
 from gossip.store.store import Condition, Store
 from gossip.sync.push.acks import Acks
+from gossip.sync.push.wait_setting import WaitSetting
 
 T = TypeVar("T")
 
@@ -37,6 +50,10 @@ _Change = Callable[[Response], Response]
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
 _NO_ATTRIBUTES = make_attributes()
+_TOO_MANY_MESSAGES = (
+    "too many messages: those of the last two seconds may take a sixteenth of MAX_STORE_BYTES; publish fewer, or raise "
+    "it on all nodes"
+)
 _RETRY_SOON = (("Retry-After", "1"),)
 
 
@@ -52,24 +69,36 @@ def json_limit(services: ApiServices) -> BodyLimit:
     return BodyLimit(limit, "the body is too long (limit {} bytes); write fewer values at once")
 
 
+def _full(store: Store, _: WriteRefused) -> HttpError:
+    limits = f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
+    return HttpError(507, f"the map is full: {limits}; delete some, or raise MAX_STORE_BYTES at all nodes")
+
+
+def _always(status: int, text: str = "") -> Callable[[Store, WriteRefused], HttpError]:
+    """Returns a row with this status and this text, by default the refusal's own."""
+    return lambda _, error: HttpError(status, text or str(error), _RETRY_SOON if status == 503 else ())
+
+
+REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
+    StoreFull: _full,
+    StoreDraining: _always(503, "this node is stopping and accepts no more writes; try again at another node"),
+    NotBootstrapped: _always(503),
+    AtomicFailed: _always(503),
+    Unconfirmed: _always(504),
+    ConditionFailed: lambda *_: condition_failed(),
+    InvalidKey: lambda _, error: key_error(error),
+    NotAnInteger: _always(409, "you can't add to the value: it is not a whole number, or it has spaces or line breaks"),
+    OutOfRange: _always(409, "the total would be out of range; add less"),
+    IsCounter: _always(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"),
+    DamagedCollection: _always(409, "the key holds a damaged hash or set; delete it"),
+    PublicationTooLong: _always(413, "the message is too long; publish a shorter one"),
+    PublishBufferFull: _always(503, _TOO_MANY_MESSAGES),
+}
+
+
 def refusal_error(store: Store, error: WriteRefused) -> HttpError:
-    """Returns the HTTP error for a request that the executor or the store has refused."""
-    if isinstance(error, StoreFull):
-        limits = (
-            f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
-        )
-        return HttpError(507, f"the map is full: {limits}; delete some, or raise MAX_STORE_BYTES at all nodes")
-    if isinstance(error, NotAnInteger):
-        return HttpError(409, "you can't add to the value: it is not a whole number, or it has spaces or line breaks")
-    if isinstance(error, IsCounter):
-        return HttpError(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30")
-    if isinstance(error, ConditionFailed):
-        return condition_failed()
-    if isinstance(error, Unconfirmed):
-        return HttpError(504, str(error))
-    if isinstance(error, (AtomicFailed, NotBootstrapped)):
-        return HttpError(503, str(error), _RETRY_SOON)
-    return HttpError(503, "this node is stopping and accepts no more writes; try again at another node", _RETRY_SOON)
+    """Returns the HTTP error for a request that the executor, the store or the broker has refused."""
+    return row_for(error, REFUSALS)(store, error)
 
 
 def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> Attributes:
@@ -93,14 +122,14 @@ def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int
     return store.clock.wall() + math.ceil(ttl * MICROS)
 
 
-def _parse_wait(parameters: Mapping[str, str]) -> tuple[str, float]:
+def _parse_wait(parameters: Mapping[str, str]) -> tuple[WaitSetting, float]:
     """Returns the URL parameters `wait` and `timeout`: how many peers must ack, and within how many seconds."""
     seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
     if not PEER_COUNT.fullmatch(parameters["wait"]):
         raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
     if seconds is None or seconds > MAX_WAIT_SECONDS:
         raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1")
-    return parameters["wait"], seconds
+    return WaitSetting.parse(parameters["wait"]), seconds
 
 
 class Write:
@@ -111,8 +140,8 @@ class Write:
     ) -> None:
         """Parses the URL parameters `wait` and `timeout`. Raises HttpError 422.
 
-        `effect` is the one that the write has without a `condition`. The request is admitted here, so that it neither
-        holds its body nor begins its TTL during a wait for the bootstrap.
+        `effect` is the one that the write has without a `condition`. The request waits for the bootstrap here, so
+        that it neither holds its body nor begins its TTL meanwhile.
         """
         self._store = services.store
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
@@ -123,7 +152,7 @@ class Write:
             record, unacked = services.new_write_record(), services.metrics.unacked_writes
             client = Client(wanted, record, lambda writes, _: unacked.add("http", writes), ack_seconds=seconds)
             self._executor = services.executor.for_client(client)
-        self.replica = self._executor.admit(self._effect)
+        self.replica = self._executor.replica_for(self._effect)
         """The local replica, only for reading."""
 
     def run(

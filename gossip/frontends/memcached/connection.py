@@ -37,6 +37,7 @@ from gossip.net.server import Server
 from gossip.security.credentials import Credentials
 from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.sync.push.wait_setting import WaitSetting
 
 _Result = Reply | Iterator[bytes]
 """A handler's reply, or the lines of a reply that is streamed."""
@@ -112,7 +113,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:
         """Acquires memory for a read of one value; several are streamed. Blocks, or raises NeedsThread."""
         if len(command.keys) == 1 and self._effect(spec, command) is READ:
-            entry = self._executor.admit(READ).peek(command.key)
+            entry = self._executor.replica_for(READ).peek(command.key)
             self._account.acquire_share(len(entry.value or b"") if entry else 0, is_slow=False)
 
     def _call_on(self, spec: CommandSpec, command: Command, value: bytes, keyspace: Keyspace) -> _Result:
@@ -121,13 +122,13 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _effect(self, spec: CommandSpec, command: Command) -> Effect:
         if spec.refine_effect is None:
             return spec.effect
-        self._executor.admit(spec.effect)  # the effect may depend on the key's value
+        self._executor.replica_for(spec.effect)  # the effect may depend on the key's value
         return spec.refine_effect(self._items, command)
 
     def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
         """Raises CommandError for a command whose value the parser has skipped."""
         if spec.overwrites(command):
-            self._executor.admit(OVERWRITE)
+            self._executor.replica_for(OVERWRITE)
             self._items.discard(command.key)
         raise CommandError(TOO_LARGE)
 
@@ -153,11 +154,11 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
 
         `batches` yields the read as several command lines, each with some of the keys.
         """
-        self._executor.admit(NONE, is_slow=True)
+        self._executor.replica_for(NONE, is_slow=True)
         for part in batches():  # validates all keys first: an error can't follow values that were sent
             keys = part.parse().keys
             self._call.keys = self._call.keys or keys
-        self._executor.admit(READ)
+        self._executor.replica_for(READ)
 
         def value_replies() -> Iterator[Reply]:
             for part in batches():
@@ -245,7 +246,8 @@ def open_memcached_port(
     client_servers: Sequence[Server],
 ) -> list[Server]:
     """Listens on MEMCACHED_PORT, and returns the servers, not yet started; none if MEMCACHED_PORT is not set."""
-    port = Port("memcached", services, memory, credentials.tokens, settings.memcached_wait, bool(settings.access_log))
+    wait = WaitSetting.parse(settings.memcached_wait)
+    port = Port("memcached", services, memory, credentials.tokens, wait, bool(settings.access_log))
     connection_class = partial(MemcachedConnection, port, Outcomes())
     requests = services.metrics.commands
     return open_command_port(

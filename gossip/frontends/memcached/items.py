@@ -15,10 +15,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import eq
+from typing import Any
 
 from gossip.atomic.errors import AtomicFailed
 from gossip.clock import MICROS
-from gossip.frontends.memcached.arguments import CommandError
+from gossip.frontends.memcached.arguments import BAD_FORMAT, CommandError
 from gossip.frontends.services import Services
 from gossip.keyspace.attributes import (
     Item,
@@ -28,12 +29,24 @@ from gossip.keyspace.attributes import (
     with_lease_flags,
 )
 from gossip.keyspace.executor import NotBootstrapped
+from gossip.keyspace.keys import InvalidKey
 from gossip.keyspace.keyspace import Keyspace, is_absent
 from gossip.metrics import LabelledCounter
 from gossip.net.blocking import require_worker
+from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
+from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
 from gossip.store.entries.value_types import STRING
-from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining, WriteRefused
+from gossip.store.errors import (
+    ConditionFailed,
+    IsCounter,
+    NotAnInteger,
+    OutOfRange,
+    StoreDraining,
+    StoreFull,
+    WriteRefused,
+    row_for,
+)
 from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
@@ -45,12 +58,23 @@ MAX_UNSTREAMED_BYTES = 8 * 2**20
 STORED, NOT_STORED, EXISTS, NOT_FOUND = b"STORED", b"NOT_STORED", b"EXISTS", b"NOT_FOUND"
 TOO_LARGE = b"SERVER_ERROR object too large for cache"
 NOT_A_NUMBER = b"CLIENT_ERROR cannot increment or decrement non-numeric value"
-_FULL = b"SERVER_ERROR out of memory storing object"
-_REFUSALS = {
-    ConditionFailed: NOT_STORED,
+
+REFUSALS: dict[type[WriteRefused], bytes | Callable[[Any], bytes]] = {
+    CommandError: lambda error: error.reply,
+    StoreFull: b"SERVER_ERROR out of memory storing object",
     StoreDraining: b"SERVER_ERROR this node is stopping and accepts no more writes",
+    NotBootstrapped: lambda error: f"SERVER_ERROR {error}".encode(),
+    AtomicFailed: lambda error: f"SERVER_ERROR {error}".encode(),
+    ConditionFailed: NOT_STORED,
+    InvalidKey: BAD_FORMAT,
+    NotAnInteger: NOT_A_NUMBER,
+    OutOfRange: NOT_A_NUMBER,
+    IsCounter: NOT_STORED,
+    DamagedCollection: b"SERVER_ERROR the key holds a damaged hash or set; delete it",
+    PublicationTooLong: TOO_LARGE,
+    PublishBufferFull: b"SERVER_ERROR too many messages were published at once",
 }
-"""memcached's reply for each exception with which the store refuses a write. Others mean that the store is full."""
+"""memcached's reply line for each kind of refusal, or the function that makes it."""
 
 CLAIMED, STALE = 1, 2
 """Flags on a value for memcached's leases, which let only one client recompute it. CLAIMED: a client holds the lease.
@@ -362,6 +386,5 @@ class Items:
 
 def error_reply(error: WriteRefused) -> bytes:
     """Returns memcached's reply line, without CRLF, for an exception from the keyspace or a command handler."""
-    if isinstance(error, (AtomicFailed, NotBootstrapped)):
-        return f"SERVER_ERROR {error}".encode()
-    return error.reply if isinstance(error, CommandError) else _REFUSALS.get(type(error), _FULL)
+    row = row_for(error, REFUSALS)
+    return row if isinstance(row, bytes) else row(error)

@@ -49,6 +49,7 @@ from gossip.net.server import Server
 from gossip.security.credentials import Credentials
 from gossip.settings import Settings
 from gossip.store.errors import WriteRefused
+from gossip.sync.push.wait_setting import WaitSetting
 
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
@@ -98,7 +99,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         if isinstance(request, OversizedCommand) and self._login.is_valid():
             discard_outdated(self._transactions.database, self._executor, request)
-        command, args = self._admit(request)
+        command, args = self._look_up(request)
         if self._transactions.open and command.in_transaction is not InTransaction.RUNS:
             return self._transactions.queue(command, args)
         if command.run is not None:
@@ -129,7 +130,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
                 return "set", strings.set_, (database, *args), args[0]
         return None
 
-    def _admit(self, request: Request) -> tuple[CommandSpec, Args]:
+    def _look_up(self, request: Request) -> tuple[CommandSpec, Args]:
         """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.
 
         Returns the command's spec and its arguments. Raises CommandError if a check fails.
@@ -303,7 +304,8 @@ def open_redis_port(
     client_servers: Sequence[Server],
 ) -> list[Server]:
     """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
-    port = Port("redis", services, memory, credentials.tokens, settings.redis_wait, bool(settings.access_log))
+    wait = WaitSetting.parse(settings.redis_wait)
+    port = Port("redis", services, memory, credentials.tokens, wait, bool(settings.access_log))
     requests = services.metrics.redis_commands
     scripts = ScriptEngine(settings.scripts_refusal, settings.script_cpu_seconds)
     connection_class = partial(RedisConnection, port, itertools.count(1), scripts)

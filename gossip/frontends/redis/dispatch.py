@@ -39,20 +39,20 @@ class CommandRunner:
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
-        executor.admit(effect)  # `is_slow` may read the keys
+        executor.replica_for(effect)  # `is_slow` may read the keys
         is_slow = command.is_slow(database, args)
         if is_slow or self._memory.total > self._memory.tight_bytes:
-            executor.admit(effect, is_slow)
+            executor.replica_for(effect, is_slow)
             self.acquire_memory(command, args, is_slow)
         names = args[command.keys]
-        if not command.is_on_database or executor.needs_only_admission(effect, len(names)):
+        if not command.is_on_database or executor.is_direct(effect, len(names)):
             return self.call(command, args)
         return executor.run(partial(self._call_on, command, args), database.keys(names), effect, is_slow)
 
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:
         """Acquires the memory that a command will need. Blocks, or raises NeedsThread or WriteRefused."""
         if command.memory:
-            self._executor.admit(READ, is_slow)  # the estimate reads the keys
+            self._executor.replica_for(READ, is_slow)  # the estimate reads the keys
             self.acquire_bytes(command.memory(self._session.database, args), is_slow)
 
     def acquire_bytes(self, size: int, is_slow: bool) -> None:

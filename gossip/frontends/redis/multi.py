@@ -112,7 +112,7 @@ class TransactionRunner:
         """WATCH: makes the next EXEC run only if no client of any node changes one of the keys before it."""
         if self.open:
             return CommandError("ERR WATCH inside MULTI is not allowed")  # raising would abort the transaction
-        keyspace = self._executor.admit(READ, is_slow=len(names) > MAX_SHORT_READS)
+        keyspace = self._executor.replica_for(READ, is_slow=len(names) > MAX_SHORT_READS)
         self._watched.add(map(self._session.database.key, names), keyspace)
         return OK
 
@@ -155,7 +155,7 @@ class TransactionRunner:
     # Running a transaction
 
     def _plan(self, transaction: Transaction) -> Plan:
-        self._executor.admit(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
+        self._executor.replica_for(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
         try:
             return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
@@ -165,7 +165,7 @@ class TransactionRunner:
 
     def _acquire_memory(self, transaction: Transaction, plan: Plan) -> None:
         """Acquires memory for a transaction's writes and replies. Blocks, or raises NeedsThread."""
-        self._executor.admit(plan.effect, plan.is_slow)
+        self._executor.replica_for(plan.effect, plan.is_slow)
         size = sum(plan.sizes.values())
         for command, args, database in _with_databases(transaction, self._session.database):
             if command.memory:

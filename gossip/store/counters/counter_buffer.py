@@ -138,7 +138,7 @@ class CounterBuffer:
         elif key[0] == INTERNAL and new and new.value is not None and client_key(key) in self.shards.counter_keys:
             self.reconcile(client_key(key))
 
-    def admit(self, key: bytes, entry: Entry, now: UnixMicros) -> Entry | None:
+    def screen(self, key: bytes, entry: Entry, now: UnixMicros) -> Entry | None:
         """Returns the entry to merge for a peer's internal entry, such as a shard.
 
         Rebasing raises the timestamps of the stored shards. So the peer's shard is rebased too, or newer increments

@@ -1,18 +1,18 @@
 """Rate limits that all nodes share: a sliding-window counter per limit, to which each node adds its own hits.
 
-A *hit* is one unit of an admitted request's cost. Time is divided into *windows* of the limit's length, which are
+A *hit* is one unit of an allowed request's cost. Time is divided into *windows* of the limit's length, which are
 numbered from the Unix epoch, and so are the same on all nodes. A request is allowed if its cost still fits into the
 quota, together with
 
     hits of the current window + hits of the previous window x the fraction of it that is less than a window ago
 
 This takes two integers per limit, however many hits there are. It is an estimate, because the hits of the previous
-window count as if they were spread evenly. Under constant load, it admits exactly the quota in each window.
+window count as if they were spread evenly. Under constant load, it allows exactly the quota in each window.
 
 Invariants:
 
 - One writer: a node's hits are an ordinary entry under an internal key, which only that node writes. So last write wins
-  is enough, and the sum over all nodes is what the cluster has admitted, except for hits still being replicated.
+  is enough, and the sum over all nodes is what the cluster has allowed, except for hits still being replicated.
 - Self-cleaning: the entry expires when its hits no longer count.
 - Monotonic windows: windows end by a clock that never goes back, so no hit counts for longer than it should. If the
   wall clock is set back, the monotonic clock decides.

@@ -1,11 +1,11 @@
-"""Capacity: how full the store is, and whether it admits a client's write.
+"""Capacity: how full the store is, and whether it takes a client's write.
 
 Invariants:
 
 - Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
 - Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
   are evicted, and tombstones are shed, once the write is stored.
-- Freeing room always works: a delete, a TTL change, and a write that enlarges no value are admitted although
+- Freeing room always works: a delete, a TTL change, and a write that enlarges no value are allowed although
   their attributes may take a few more bytes. This can't add up, because a key's attributes have a bounded size.
 """
 
@@ -34,8 +34,8 @@ class Capacity:
         self._counter_keys = counter_keys
         self.max_memory = table.limits.memory_bytes
         """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
-        self._admitted_threads: set[int] = set()
-        """IDs of the threads inside `admit`, whose writes skip the capacity check."""
+        self._checked_threads: set[int] = set()
+        """IDs of the threads inside `checked_once`, whose writes skip the capacity check."""
 
     # Usage
 
@@ -74,7 +74,7 @@ class Capacity:
         indexes = CACHE_OVERHEAD * self._lru.count + COUNTER_OVERHEAD * len(self._counter_keys)
         return size + ENTRY_OVERHEAD * entries + indexes
 
-    # Admission control
+    # Checking writes
 
     def check(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Raises StoreFull unless the store can take all of these writes, given as key -> (value, attributes)."""
@@ -86,7 +86,7 @@ class Capacity:
         self.check_growth(new_bytes, new_entries, items)
 
     def size_of(self, key: bytes, value: bytes | None, attributes: bytes) -> int:
-        """Returns the bytes to name to `check_sizes` or `admit` for a write of this key. Needs no lock."""
+        """Returns the bytes to name to `check_sizes` or `checked_once` for a write of this key. Needs no lock."""
         size = len(value or b"") + len(attributes)
         growth, _ = self._table.growth(key, value, attributes)
         return size - growth if growth > 0 and self._does_not_enlarge(key, value, attributes) else size
@@ -101,7 +101,7 @@ class Capacity:
     def check_growth(self, new_bytes: int, new_entries: int, keys: Collection[bytes] = ()) -> None:
         """Raises StoreFull unless the store may grow by these bytes and entries through writes to `keys`."""
         table = self._table
-        if table.fits(new_bytes, new_entries) or get_ident() in self._admitted_threads:
+        if table.fits(new_bytes, new_entries) or get_ident() in self._checked_threads:
             return
         may_evict = self._lru.may_evict
         if may_evict:
@@ -127,19 +127,19 @@ class Capacity:
                 self.check_growth(new_bytes, sum(count for _, count in growths), sizes)
 
     @contextmanager
-    def admit(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
+    def checked_once(self, sizes: Mapping[bytes, int]) -> Iterator[None]:
         """Checks the capacity for a whole transaction, so that none of this thread's writes in the block is refused.
 
         `sizes` maps each key to the most bytes of value and attributes that the key may get. It must have each value
         that the block makes larger. Raises StoreFull. Takes the lock itself.
         """
         thread = get_ident()
-        if thread in self._admitted_threads:  # an outer transaction has checked for this one
+        if thread in self._checked_threads:  # an outer transaction has checked for this one
             yield
             return
         self.check_sizes(sizes)
-        self._admitted_threads.add(thread)
+        self._checked_threads.add(thread)
         try:
             yield
         finally:
-            self._admitted_threads.discard(thread)
+            self._checked_threads.discard(thread)

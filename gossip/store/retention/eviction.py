@@ -338,7 +338,7 @@ class LruEvictor:
                 self.flushed_until = max(self.flushed_until, watermark)
                 self._update_is_flushing()
 
-    def admit(self, key: bytes, entry: Entry, used: UnixMicros, old: Entry | None) -> Entry | None:
+    def screen(self, key: bytes, entry: Entry, used: UnixMicros, old: Entry | None) -> Entry | None:
         """Returns the entry to store for a peer's cache entry, whose last use is `used`; None to store nothing.
 
         If the watermark has passed the entry, it is evicted on arrival: the result is its tombstone if it needs one.

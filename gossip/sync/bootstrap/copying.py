@@ -144,7 +144,7 @@ class Copy:
             self._record(address, Finding(Verdict.HAS_MAP))
         return True
 
-    def on_exchange(self, address: Address, result: SyncResult) -> None:
+    def on_sync(self, address: Address, result: SyncResult) -> None:
         """Records a sync that this node began, and in which the peer answered each request."""
         self._has_met_peer = True
         has_more = result.merged.applied and not result.is_finished

@@ -193,12 +193,12 @@ class Bootstrap:
                 self._join.restart_timer()
             return is_progress
 
-    def on_exchange(self, address: Address, result: SyncResult) -> None:
+    def on_sync(self, address: Address, result: SyncResult) -> None:
         """Records a sync that this node began, and in which the peer answered each request."""
         with self._lock:
             peer, is_copying = result.peer, self.phase is Phase.COPYING
             if is_copying:
-                self._copy.on_exchange(address, result)
+                self._copy.on_sync(address, result)
             if not (peer and result.is_finished):
                 return
             if not shortfall_of(address, result):

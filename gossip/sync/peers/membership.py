@@ -49,7 +49,7 @@ from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.logs import log_recovery
 from gossip.sync.peers.member import Member
-from gossip.sync.peers.membership_view import MembershipView
+from gossip.sync.peers.membership_view import MembershipView, Roster
 from gossip.sync.peers.peer_stats import PeerStatsTable
 from gossip.sync.wire.messages import Newcomer, NodeMeta, State
 
@@ -228,9 +228,9 @@ class Membership:
         """Returns whether the node at an address is copying the map."""
         return self[address].node_id in self._current_view().copying
 
-    def needs_any_ack(self) -> bool:
-        """Returns whether `wait=all` needs an ack even if it waits for no peer. It does unless all peers are new."""
-        return self._current_view().needs_any_ack
+    def roster(self) -> Roster:
+        """Returns the peers by which a write's acks are judged now."""
+        return self._current_view().roster
 
     def running(self) -> dict[int | Address, Address]:
         """Returns one address of each known node that may serve reads, also if it is silent, by node ID."""

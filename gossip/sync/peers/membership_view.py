@@ -6,9 +6,9 @@ readers need no lock.
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from gossip.address import Address
 from gossip.sync.peers.member import Member
@@ -19,6 +19,14 @@ T = TypeVar("T")
 NEW_POD_SECONDS = 30.0
 """Seconds for which requests to a new pod may fail before a lone node takes that for a partition. That is less than the
 40 s after which a pod whose packets are dropped starts alone. A firewall that rejects them looks like a slow start."""
+
+
+class Roster(NamedTuple):
+    """The peers by which a write's acks are judged. `MembershipView` describes the fields."""
+
+    size: int
+    awaited: Set[int | Address]
+    needs_any_ack: bool
 
 
 class MembershipView:
@@ -96,6 +104,10 @@ class MembershipView:
     def needs_any_ack(self) -> bool:
         """Whether any peer that counts may serve reads, unlike a pod that is about to start or is copying the map."""
         return not all(self._is_new_pod(peer) for peer in self._counting.values())
+
+    @cached_property
+    def roster(self) -> Roster:
+        return Roster(self.size, self.awaited.keys(), self.needs_any_ack)
 
     def _is_new_pod(self, peer: Member) -> bool:
         is_new = peer.is_younger if peer.node_id is None else peer.node_id in self.copying

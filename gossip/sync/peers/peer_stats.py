@@ -1,7 +1,7 @@
 """The latest metadata and measurements of each peer, which `/peers`, the status page and the metrics display.
 
 This module decides whether a peer is shown as in sync. Equal root hashes can't tell, because healthy nodes always
-differ by the writes that are on their way. So it goes by the exchanges that this node begins, as the alert
+differ by the writes that are on their way. So it goes by the syncs that this node begins, as the alert
 GossipcarNotAgreeing does: one has *succeeded* if it left out no difference that it found.
 
 Invariant: the stats are for display only. `gossip.sync.peers.membership` decides which peers get traffic.
@@ -18,7 +18,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0
-"""How long a peer's stats are displayed after the last exchange with it. Those of a failing peer are kept longer."""
+"""How long a peer's stats are displayed after the last sync with it. Those of a failing peer are kept longer."""
 
 KEEP_INBOUND_ONLY_SECONDS = 60.0
 """How long stats are displayed for a peer that has sent requests, but never answered one. The time is short, because
@@ -29,8 +29,8 @@ MAX_INBOUND_ONLY = 1_000
 as many such peers, so they have their own limit and evict only each other."""
 
 LASTING_SECONDS = 10.0
-"""A difference is lasting if exchanges that were this far apart have not succeeded, nor has any between them. Time
-alone doesn't make it so, because the next exchange with a peer of a large cluster may be minutes away."""
+"""A difference is lasting if syncs that were this far apart have not succeeded, nor has any between them. Time
+alone doesn't make it so, because the next sync with a peer of a large cluster may be minutes away."""
 
 STRANDED_SECONDS = 3.0
 """How long a node must have sent requests without being a peer, before it is reported. A joining node takes less."""
@@ -40,17 +40,17 @@ class SyncState(Enum):
     """Whether a peer is in sync with this node. The values appear in `/peers`."""
 
     IN_SYNC = "in sync"
-    """The latest exchange succeeded."""
+    """The latest sync succeeded."""
     DIFFERENT = "different"
     """The difference is lasting. This is the only state that is a problem."""
     UNKNOWN = "unknown"
-    """There was no exchange yet, or none since a bulk load, or the difference is not lasting yet."""
+    """There was no sync yet, or none since a bulk load, or the difference is not lasting yet."""
     STARTING = "starting"
     LEAVING = "leaving"
 
 
 class Streak(NamedTuple):
-    """The latest exchanges with a peer that all succeeded, or all didn't."""
+    """The latest syncs with a peer that all succeeded, or all didn't."""
 
     succeeded: bool
     first: MonotonicSeconds
@@ -66,18 +66,18 @@ class PeerStats(NamedTuple):
     sender: NodeMeta
     last_heard: float
     in_sync: bool
-    """Whether the peer stored the same entries as this node in their last exchange."""
+    """Whether the peer stored the same entries as this node in their last sync."""
     since: float
     """When `in_sync` last changed, or when the peer was first heard from, in monotonic seconds."""
     address: Address | None = None
     """The address at which the peer answered; None if it has only sent requests."""
     round_trip: float | None = None
-    """Round-trip time in seconds of the fastest request in the last exchange that this node began with the peer."""
+    """Round-trip time in seconds of the fastest request in the last sync that this node began with the peer."""
     offset: int | None = None
-    """Microseconds by which the peer's clock was ahead of this node's, measured in the last exchange that this node
+    """Microseconds by which the peer's clock was ahead of this node's, measured in the last sync that this node
     began."""
     streak: Streak | None = None
-    """None before the first exchange that this node began with the peer, and after `forget_successes`."""
+    """None before the first sync that this node began with the peer, and after `forget_successes`."""
     uncalled_since: MonotonicSeconds | None = None
     """Since when the node has sent requests although it is not known to be a peer; None if it is known."""
 
@@ -131,7 +131,7 @@ class PeerStatsTable:
         """Stats by node ID, ordered from the least to the most recently heard peer."""
 
     def answered(self, sender: NodeMeta, in_sync: bool, address: Address, round_trip: float, offset: int) -> None:
-        """Records an exchange that this node began. Drops expired records of peers, and the record of an earlier
+        """Records a sync that this node began. Drops expired records of peers, and the record of an earlier
         process at the address.
 
         `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
@@ -147,8 +147,8 @@ class PeerStatsTable:
                 address=address, round_trip=round_trip, offset=offset, uncalled_since=None
             )
 
-    def exchanged(self, address: Address, succeeded: bool) -> None:
-        """Records whether an exchange that this node began has succeeded. Does nothing if no peer has `answered` at the
+    def synced(self, address: Address, succeeded: bool) -> None:
+        """Records whether a sync that this node began has succeeded. Does nothing if no peer has `answered` at the
         address."""
         with self._lock:
             now = self._now()
@@ -159,14 +159,14 @@ class PeerStatsTable:
                 self._latest[stats.node_id] = stats._replace(streak=Streak(succeeded, first, now))
 
     def forget_successes(self) -> None:
-        """Makes the state of the peers that are in sync unknown, until the next exchange with each."""
+        """Makes the state of the peers that are in sync unknown, until the next sync with each."""
         with self._lock:
             for stats in [*self._latest.values()]:
                 if stats.streak and stats.streak.succeeded:
                     self._latest[stats.node_id] = stats._replace(streak=None)
 
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
-        """Records an exchange that a peer began with this node."""
+        """Records a sync that a peer began with this node."""
         with self._lock:
             stats = self._update(sender, in_sync)
             if stats.uncalled_since is None and (not stats.address or self._last_failure(stats.address) == math.inf):

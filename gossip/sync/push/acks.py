@@ -5,6 +5,8 @@ import time
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
+from gossip.sync.push.wait_setting import WaitSetting
+
 
 class Acks(NamedTuple):
     """The outcome of a write's wait for replication: how many peers have acked it, and whether that is enough."""
@@ -24,9 +26,9 @@ class PendingWrite:
     __slots__ = ("_finished", "_is_enough", "_on_done", "acked_by", "deadline", "keys", "wanted")
 
     def __init__(
-        self, keys: Collection[bytes], wanted: str, deadline: float, on_done: Callable[[], object] | None = None
+        self, keys: Collection[bytes], wanted: WaitSetting, deadline: float, on_done: Callable[[], object] | None = None
     ) -> None:
-        """Describes a write of `keys` that needs acks from `wanted` peers: a number, `majority` or `all`.
+        """Describes a write of `keys` that needs the acks that `wanted` asks for.
 
         `deadline` is in monotonic seconds. `on_done` is called on the replicator thread if the wait ends before the
         deadline, and must not block.
@@ -34,7 +36,6 @@ class PendingWrite:
         self.keys = keys
         """The keys of the entries to replicate. A flush of the cache has none."""
         self.wanted = wanted
-        """How many peers must ack: a number, `majority` or `all`."""
         self.deadline = deadline
         """When the client stops waiting, in seconds on the monotonic clock."""
         self.acked_by: Collection[int] = ()

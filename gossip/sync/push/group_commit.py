@@ -31,6 +31,7 @@ from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.gathering import Gathering
 from gossip.sync.push.links import MAX_LINKS, Links
+from gossip.sync.push.wait_setting import ALL, WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
 
@@ -46,7 +47,7 @@ class _Group:
 
     writes: list[PendingWrite]
     """The writes in this batch, which is replicated as a unit, whose clients still wait for acks."""
-    wanted: str
+    wanted: WaitSetting
     keys: Collection[bytes]
     acked_by: set[int] = field(default_factory=set)
     """Node IDs of the peers that have stored all entries of this group of writes."""
@@ -121,7 +122,7 @@ class GroupCommit:
 
     def _take_submitted(self) -> Iterable[list[PendingWrite]]:
         """Dequeues writes until they have `BATCH_KEYS` keys, a full batch. Returns them grouped by required acks."""
-        by_wanted: dict[str, list[PendingWrite]] = {}
+        by_wanted: dict[WaitSetting, list[PendingWrite]] = {}
         keys = 0
         while self._submitted and keys < BATCH_KEYS:
             write = self._submitted.popleft()
@@ -167,20 +168,19 @@ class GroupCommit:
         codec.cache_encodings(messages)
         return messages
 
-    def _first_targets(self, wanted: str, healthy: list[Address]) -> list[Address]:
+    def _first_targets(self, wanted: WaitSetting, healthy: list[Address]) -> list[Address]:
         """Returns the peers to send a new batch of client writes to: all, or in a large cluster twice as many as must
         ack.
 
-        `wanted` is the required acks: a number, `majority` or `all`. `healthy` lists the peers that this node is not
-        skipping because of failed requests.
+        `healthy` lists the peers that this node is not skipping because of failed requests.
         """
-        if wanted == "all":
+        if wanted is ALL:
             targets = [*{*healthy, *self._peers.awaited().values()}]
             if len(targets) >= MAX_LINKS:
                 self._warn_about_size(len(targets))
                 random.shuffle(targets)  # otherwise all nodes would keep idle connections to the same peers
             return targets
-        count = 2 * self._required_acks(wanted)
+        count = 2 * wanted.required_acks(self._peers.roster())
         if len(healthy) <= max(self._fanout, count):
             return healthy
         linked = {*healthy}.intersection(self._links.open_addresses())
@@ -192,10 +192,6 @@ class GroupCommit:
             advice = "use 1 or 0 for REDIS_WAIT, MEMCACHED_WAIT and wait="
             extra = {"pods": peers + 1, "limit": MAX_LINKS, "advice": advice}
             log.warning("each write waits for all pods, which is slow with so many", extra=extra)
-
-    def _required_acks(self, wanted: str) -> int:
-        """Returns how many peers must ack a write. `wanted` is that number as text, or `majority`."""
-        return (self._peers.size() + 1) // 2 if wanted == "majority" else int(wanted)
 
     def _send(self, group: _Group, addresses: Collection[Address]) -> None:
         messages = self._encode(group.keys) if addresses else []
@@ -228,22 +224,18 @@ class GroupCommit:
     def _update(self, group: _Group) -> None:
         """Releases the clients of a group of writes once it needs no more acks. Drops the group once none of its
         messages is in flight."""
-        if group.writes and not self._needs_no_more_acks(group):
+        roster = self._peers.roster()
+        if group.writes and group.wanted.awaits_more(group.acked_by, roster):
             return
         writes, group.writes = group.writes, []
         self._gathering.on_end(group, len(writes) + len(self._submitted), self._now())
-        is_enough = group.wanted != "all" or bool(group.acked_by) or not self._peers.needs_any_ack()
+        is_enough = group.wanted.is_enough(group.acked_by, roster)
         for write in writes:
             write.finish(is_enough)
         if not group.missing_acks:
             del self._groups[group]
             if not group.acked_by and self._peers.any_is_suspect():
                 self._outbox.requeue(group.keys)
-
-    def _needs_no_more_acks(self, group: _Group) -> bool:
-        if group.wanted == "all":
-            return self._peers.awaited().keys() <= group.acked_by
-        return len(group.acked_by) >= self._required_acks(group.wanted)
 
     def _retry(self, group: _Group, now: float) -> None:
         """Drops a group's timed-out writes, and resends the rest to peers that have not acked.
@@ -254,12 +246,12 @@ class GroupCommit:
         self._update(group)
         if not group.writes:
             return
-        candidates = self._peers.awaited().values() if group.wanted == "all" else self._peers.best_first()
+        candidates = self._peers.awaited().values() if group.wanted is ALL else self._peers.best_first()
         unasked = [
             address
             for address in candidates
             if address not in group.missing_acks and self._peers[address].node_id not in group.acked_by
         ]
-        if group.wanted != "all":
-            unasked = unasked[: max(self._fanout, 2 * self._required_acks(group.wanted))]
+        if group.wanted is not ALL:
+            unasked = unasked[: max(self._fanout, 2 * group.wanted.required_acks(self._peers.roster()))]
         self._send(group, unasked)

@@ -1,4 +1,4 @@
-"""The values of the peer protocol: messages, the result of an exchange, and the faults that end an exchange.
+"""The values of the peer protocol: messages, the result of a sync, and the faults that end a sync.
 
 `docs/protocol.md` specifies the messages, and `gossip.sync.wire.codec` encodes them.
 
@@ -38,7 +38,7 @@ class State(Enum):
 
 
 class PeerFault(Exception):
-    """An exchange with a peer failed, which costs one gossip round. The exception's text is written to the log."""
+    """A request to a peer failed, which costs one gossip round. The exception's text is written to the log."""
 
     kind = "exchange failed"
     """The name under which this failure of a request to a peer is counted and logged."""
@@ -319,7 +319,7 @@ ChildHashes = tuple[int, ...]
 
 @dataclass
 class Message:
-    """One request or response of the peer protocol: a step of an anti-entropy exchange, a push, a ping or an ack."""
+    """One request or response of the peer protocol: a step of a sync, a push, a ping or an ack."""
 
     sender: NodeMeta
     opening: bool = False
@@ -362,12 +362,12 @@ class Message:
 
 @dataclass
 class SyncResult:
-    """The outcome and counters of one anti-entropy exchange, as seen by the node that began it."""
+    """The outcome and counters of one sync, as seen by the node that began it."""
 
     peer: NodeMeta | None = None
     """The metadata from the peer's latest answer; None before the first answer."""
     in_sync: bool = False
-    """Whether both nodes had the same Merkle root hash at the end of the anti-entropy exchange."""
+    """Whether both nodes had the same Merkle root hash at the end of the sync."""
     complete: bool = False
     """Whether the last Merkle tree comparison ran to its end without a truncated message. The stores may still differ
     by writes made meanwhile."""
@@ -402,13 +402,13 @@ class SyncResult:
 
     @property
     def succeeded(self) -> bool:
-        """Whether the exchange left out no difference that it found. Writes made meanwhile may still differ."""
+        """Whether the sync left out no difference that it found. Writes made meanwhile may still differ."""
         return self.in_sync or (self.peer_has_everything and not self.refused)
 
     @property
     def label(self) -> str:
-        """The label in metrics for the outcome of an anti-entropy exchange: `agreed` (equal stores), `complete` (equal
-        but for writes made during the exchange) or `partial` (entries were left out or refused)."""
+        """The label in metrics for the outcome of a sync: `agreed` (equal stores), `complete` (equal
+        but for writes made during the sync) or `partial` (entries were left out or refused)."""
         if self.in_sync:
             return "agreed"
         return "complete" if self.succeeded else "partial"

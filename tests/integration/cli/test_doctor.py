@@ -371,7 +371,7 @@ def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
     assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning; no node runs here")
     for address in (str(web.address), client_port):
         (line,) = report.about(f"peer {address}")
-        assert "this is not the PEER_PORT of a node" in line
+        assert "check that this is a node's PEER_PORT" in line
     (line,) = report.about(f"peer {silent.address}")
     assert line.startswith(f"wrong peer {silent.address}: a program listens there, but {silent.address} ")
 

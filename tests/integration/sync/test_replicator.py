@@ -29,6 +29,7 @@ from gossip.sync.push import links
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.links import Links
 from gossip.sync.push.replicator import Replicator
+from gossip.sync.push.wait_setting import ALL, WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, State
 from gossip.sync.wire.transport import Transport
@@ -75,7 +76,7 @@ class Writer:
     def start_write(self, key=b"k", value=b"v", wanted="all", seconds=30.0):
         self.store.put(key, value)
         self.store.outbox.claim([key])
-        write = PendingWrite([key], wanted, time.monotonic() + seconds)
+        write = PendingWrite([key], WaitSetting.parse(wanted), time.monotonic() + seconds)
         self.replicator.replicate(write)
         return write
 
@@ -85,7 +86,7 @@ class Writer:
     def push_once(self):
         """Sends each peer exactly one push, and waits for the acks. Its key bypasses the outbox."""
         self.store.merge([(b"k", Entry(NOON, 1000, b"v"))])
-        write = PendingWrite([b"k"], "all", time.monotonic() + 30)
+        write = PendingWrite([b"k"], ALL, time.monotonic() + 30)
         self.replicator.replicate(write)
         return write.wait()
 
@@ -163,11 +164,11 @@ def test_unacked_push_is_sent_again_if_the_peer_closes_the_link():
 @pytest.mark.parametrize(
     ("response", "fault"),
     [
-        (b"", "exchange failed"),
-        (b"SSH-2.0\r\n\r\n", "exchange failed"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "exchange failed"),
+        (b"", "peer not reachable"),
+        (b"SSH-2.0\r\n\r\n", "unexpected answer"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\n", "unexpected answer"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nno", "malformed message"),
-        (b"HTTP/1.1 503 Busy\r\nContent-Length: 4\r\n\r\nbusy", "peer refused"),
+        (b"HTTP/1.1 503 Busy\r\nContent-Length: 4\r\n\r\nbusy", "peer not reachable"),
     ],
 )
 def test_faulty_response_is_no_ack_and_the_write_is_tried_again(response, fault):
@@ -176,6 +177,7 @@ def test_faulty_response_is_no_ack_and_the_write_is_tried_again(response, fault)
         connection.sendall(response if peer.connections == 1 else ACK_RESPONSE)
 
     with TinyServer(act) as peer, Writer([peer.address]) as node:
+        node.peers.succeeded(peer.address, 2)  # writes don't wait for an address at which no node has ever answered
         assert node.write() == (1, True)
         assert node.faults.counts == {fault: 1}
 
@@ -334,7 +336,7 @@ def test_stopping_node_pushes_its_writes_then_leaves_and_still_counts_acks():
         node.store.start_draining()
         node.replicator.drain(30)
         assert [store.get(b"a").value for store in stores] == [b"1"] * 3
-        late = PendingWrite([b"a"], "all", time.monotonic() + 30)
+        late = PendingWrite([b"a"], ALL, time.monotonic() + 30)
         node.replicator.replicate(late)
         assert late.wait() == (3, True)
 

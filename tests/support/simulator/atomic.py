@@ -33,6 +33,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
+from gossip.sync.push.wait_setting import ALL, MAJORITY
 from gossip.sync.receiver import Receiver
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import PeerDead, PeerFault
@@ -282,7 +283,7 @@ class Node:
             job = Job(
                 keys={*keys},
                 command=command,
-                needs_majority=wait == "majority",
+                wait=MAJORITY if wait == "majority" else ALL,
                 timeout_seconds=RESERVE_SECONDS,
                 previous=previous,
                 **traits,

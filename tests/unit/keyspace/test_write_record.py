@@ -4,6 +4,7 @@ import pytest
 
 from gossip.keyspace.write_record import WriteRecord
 from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.wait_setting import ALL
 from tests.support.fakes import make_store
 
 
@@ -19,7 +20,7 @@ class Cluster:
 
     def _replicate(self, write: PendingWrite) -> None:
         self.sent.append(sorted(write.keys))
-        is_enough = self.acks >= (2 if write.wanted == "all" else int(write.wanted))
+        is_enough = self.acks >= (2 if write.wanted is ALL else write.wanted.peers)
         self.misses += not is_enough
         write.share_acks(range(self.acks))
         write.finish(is_enough)
@@ -37,24 +38,24 @@ MANY = [b"k%05d" % number for number in range(5000)]
 def test_large_write_is_sent_in_batches() -> None:
     cluster = Cluster()
     cluster.write(*MANY)
-    assert cluster.record.replicate("all", 1.0) == Acks(2, True)
+    assert cluster.record.replicate(ALL, 1.0) == Acks(2, True)
     assert [len(batch) for batch in cluster.sent] == [2000, 2000, 1000]
 
 
 def test_large_write_reaches_the_healthy_peer_and_waits_for_a_hung_one_only_once() -> None:
     cluster = Cluster(acks=1)
     cluster.write(*MANY)
-    assert cluster.record.replicate("all", 1.0) == Acks(1, False)
+    assert cluster.record.replicate(ALL, 1.0) == Acks(1, False)
     assert ([len(batch) for batch in cluster.sent], cluster.misses) == ([2000, 2000, 1000], 1)
 
 
 def test_wait_sends_only_what_some_peer_has_not_acked() -> None:
     cluster = Cluster()
     cluster.write(b"acked")
-    cluster.record.replicate("all", 1.0)
+    cluster.record.replicate(ALL, 1.0)
     cluster.acks = 1
     cluster.write(b"missed")
-    cluster.record.replicate("all", 1.0)
+    cluster.record.replicate(ALL, 1.0)
     assert cluster.record.replicate_all(2, 1.0) == 1
     cluster.acks = 2
     assert cluster.record.replicate_all(2, 1.0) == 2
@@ -90,5 +91,5 @@ def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:
 def test_wait_counts_the_healthy_peer_although_a_hung_one_uses_up_its_time() -> None:
     cluster = Cluster(acks=1)
     cluster.write(*MANY)
-    cluster.record.replicate("all", 1.0)
+    cluster.record.replicate(ALL, 1.0)
     assert cluster.record.replicate_all(2, 0.0) == 1

@@ -106,7 +106,7 @@ def test_larger_group_of_new_nodes_starts_first() -> None:
     case = Case()
     case.dns_lists(OWN, A, B)
     case.fail(A, SignatureRejected, Readiness.STARTING)
-    case.bootstrap.on_exchange(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
+    case.bootstrap.on_sync(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
     assert case.reason_after(4).startswith("the peer at 10.0.0.2:46747 refuses this node")
     assert case.reason_after(2) == "this node has copied the map, and is joining its peers"
 
@@ -121,7 +121,7 @@ def test_larger_group_of_new_nodes_starts_first() -> None:
 def test_node_that_cannot_store_the_map_waits_while_the_peer_has_it(refused, advice) -> None:
     case = Case()
     case.dns_lists(OWN, A)
-    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused=refused)))
+    case.bootstrap.on_sync(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused=refused)))
     assert case.reason_after(3600).endswith(f"{advice} (BOOTSTRAP_POLICY=strict)")
     case.fail(A, PeerDead)
     assert case.reason_after(11) is None
@@ -131,8 +131,8 @@ def test_node_that_cannot_store_the_map_waits_while_the_peer_has_it(refused, adv
 def test_refused_entries_block_nothing_once_both_are_in_sync() -> None:
     case = Case()
     case.dns_lists(OWN, A)
-    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused={"full": 1})))
-    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer, in_sync=True))
+    case.bootstrap.on_sync(A, SyncResult(IN_SYNC.peer, complete=True, merged=MergeResult(refused={"full": 1})))
+    case.bootstrap.on_sync(A, SyncResult(IN_SYNC.peer, in_sync=True))
     assert case.reason_after(0) == "this node has copied the map, and is joining its peers"
     assert (case.reason_after(11), case.bootstrap.incomplete_reason) == (None, None)
 
@@ -148,7 +148,7 @@ def test_node_does_not_wait_for_another_cluster() -> None:
 def test_node_with_the_map_tries_to_join_a_refusing_peer_for_a_minute(is_admitted_later: bool) -> None:
     case = Case()
     case.dns_lists(OWN, A, B)
-    case.bootstrap.on_exchange(A, IN_SYNC)
+    case.bootstrap.on_sync(A, IN_SYNC)
     case.bootstrap.advance()
     case.bootstrap.on_joined([A])
     case.fail(B, NotAdmitted)
@@ -159,7 +159,7 @@ def test_node_with_the_map_tries_to_join_a_refusing_peer_for_a_minute(is_admitte
         case.peers.succeeded(B, 3)
         case.bootstrap.on_joined([B])
         assert "joining" in case.reason_after(0)
-        case.bootstrap.on_exchange(A, IN_SYNC)
+        case.bootstrap.on_sync(A, IN_SYNC)
     assert case.reason_after(0 if is_admitted_later else 31) is None
 
 
@@ -207,7 +207,7 @@ def test_node_waits_while_a_peer_with_the_map_calls_it(caller, waits) -> None:
 def test_node_waits_for_a_ready_peer_whose_syncs_never_finish() -> None:
     case = Case()
     case.dns_lists(OWN, A)
-    case.bootstrap.on_exchange(A, SyncResult(IN_SYNC.peer))
+    case.bootstrap.on_sync(A, SyncResult(IN_SYNC.peer))
     assert "ends before this node has the whole map" in case.reason_after(3600)
 
 
@@ -229,11 +229,11 @@ def test_stranger_delays_no_node_that_has_the_map(fault) -> None:
     case = Case()
     case.dns_lists(OWN, A, B)
     case.fail(A, fault)
-    case.bootstrap.on_exchange(B, IN_SYNC)
+    case.bootstrap.on_sync(B, IN_SYNC)
     case.reason_after(0)
     assert case.bootstrap.peers_to_join() == [B]
     case.bootstrap.on_joined([B])
-    case.bootstrap.on_exchange(B, IN_SYNC)
+    case.bootstrap.on_sync(B, IN_SYNC)
     assert (case.reason_after(0), case.bootstrap.incomplete_reason) == (None, None)
 
 

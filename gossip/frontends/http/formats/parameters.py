@@ -60,8 +60,13 @@ def validate_key(key: bytes) -> bytes:
     try:
         check_key(key)
     except InvalidKey as error:
-        raise HttpError(422, _KEY_PROBLEMS[error.problem]) from None
+        raise key_error(error) from None
     return key
+
+
+def key_error(error: InvalidKey) -> HttpError:
+    """Returns the HTTP error for an invalid key."""
+    return HttpError(422, _KEY_PROBLEMS[error.problem])
 
 
 def all_values(query: bytes, name: str) -> tuple[str, ...]:

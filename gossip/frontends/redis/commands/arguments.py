@@ -4,13 +4,11 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from gossip.frontends.redis.resp.replies import CommandError, OverLimit
+from gossip.frontends.redis.resp.replies import NOT_INTEGER, CommandError, OverLimit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.store.keys.patterns import compile_pattern
 
 SYNTAX_ERROR = "ERR syntax error"
-NOT_INTEGER = "ERR value is not an integer or out of range"
-OVERFLOW = "ERR increment or decrement would overflow"
 
 MAX_INT64 = 2**63 - 1
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")

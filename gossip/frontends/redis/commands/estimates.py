@@ -1,7 +1,7 @@
 """Estimates how many bytes a command will build for its client, from the stored values, before it runs.
 
 The command table names each command's estimate (`CommandSpec.memory`), and the client acquires that much memory
-(`gossip.frontends.connection.admission`). An estimate counts no cache hit, and is no promise: a value may still change.
+(`gossip.frontends.connection.shares`). An estimate counts no cache hit, and is no promise: a value may still change.
 """
 
 from collections.abc import Sequence

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 
 from gossip.frontends.redis.commands import collection
 from gossip.frontends.redis.commands.arguments import (
-    OVERFLOW,
     SYNTAX_ERROR,
     is_int64,
     parse_integer,
@@ -13,7 +12,15 @@ from gossip.frontends.redis.commands.arguments import (
 from gossip.frontends.redis.commands.collection import Edit, choices, read
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.resp.bulk_strings import NAMES, NAMES_AND_VALUES, VALUES, StoredStrings
-from gossip.frontends.redis.resp.replies import OK, CommandError, HashPairsReply, HashReply, PairsReply, Reply
+from gossip.frontends.redis.resp.replies import (
+    OK,
+    OVERFLOW,
+    CommandError,
+    HashPairsReply,
+    HashReply,
+    PairsReply,
+    Reply,
+)
 from gossip.store.entries.value_types import HASH
 
 # Reading

@@ -11,8 +11,6 @@ from contextlib import suppress
 
 from gossip.frontends.redis.commands.arguments import (
     MAX_INT64,
-    NOT_INTEGER,
-    OVERFLOW,
     SYNTAX_ERROR,
     is_int64,
     is_integer,
@@ -21,13 +19,13 @@ from gossip.frontends.redis.commands.arguments import (
 )
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.expiry import UNITS, parse_expiry, set_expiry, stored_expiry
-from gossip.frontends.redis.resp.replies import OK, CommandError, OverLimit, Reply, WrongType
+from gossip.frontends.redis.resp.replies import NOT_INTEGER, OK, CommandError, OverLimit, Reply, WrongType
 from gossip.keyspace.attributes import Item
 from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING
-from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreDraining
+from gossip.store.errors import ConditionFailed, NotAnInteger, StoreDraining
 
 _NEWER_SET_OPTIONS = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
 """The conditions of later Redis releases. They get the error of Redis 7.0, which makes libraries use a script."""
@@ -260,8 +258,6 @@ def add(database: Database, name: bytes, amount: int) -> int:
     except (NotAnInteger, ConditionFailed):
         entry = keyspace.peek(key)
         raise (WrongType() if entry and entry.value_type is not STRING else CommandError(NOT_INTEGER)) from None
-    except OutOfRange:
-        raise CommandError(OVERFLOW) from None
     # Shards are evicted only with their base, so a new counter becomes evictable as it does by EXPIRE.
     if needs_anchor:
         with suppress(StoreDraining):  # the increment is made, and another node converts the counter

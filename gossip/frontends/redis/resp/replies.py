@@ -3,8 +3,8 @@
 Command handlers return a `Reply`, a plain Python object, and `encode_for_sending` turns it into chunks.
 """
 
-from collections.abc import Mapping, Sequence
-from typing import TypeAlias, cast
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, TypeAlias, cast
 
 from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, TooManyKeys
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
@@ -15,7 +15,17 @@ from gossip.keyspace.keys import InvalidKey, KeyProblem
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.collection import DamagedCollection, Fields
-from gossip.store.errors import StoreDraining, WriteRefused, detached
+from gossip.store.errors import (
+    ConditionFailed,
+    IsCounter,
+    NotAnInteger,
+    OutOfRange,
+    StoreDraining,
+    StoreFull,
+    WriteRefused,
+    detached,
+    row_for,
+)
 
 
 class CommandError(WriteRefused):
@@ -80,41 +90,45 @@ class WrongType(CommandError):
         super().__init__("WRONGTYPE Operation against a key holding the wrong kind of value")
 
 
+def _invalid_key(error: InvalidKey) -> CommandError:
+    if error.problem is KeyProblem.NOT_UTF8:
+        return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
+    return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
+
+
+NOT_INTEGER = "ERR value is not an integer or out of range"
+OVERFLOW = "ERR increment or decrement would overflow"
+
+_FULL = (
+    "OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES on all nodes"
+)
+_DAMAGED = "WRONGTYPE the key holds a damaged hash or set; delete it"
+
+REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
+    CommandError: detached,
+    StoreFull: lambda _: CommandError(_FULL, 507, is_reported=True),
+    StoreDraining: lambda _: CommandError("LOADING this node is stopping; try again at another one", 503),
+    NotBootstrapped: lambda error: CommandError(f"LOADING {error}", 503),
+    # No failed atomic command gets the code ERR, which phpredis would turn into `false`. Some clients resend a command
+    # after TRYAGAIN, so that code is only for a command that has written nothing.
+    AtomicFailed: lambda error: AtomicFailure(f"NOREPLICAS {error}"),
+    KeysBusy: lambda error: AtomicFailure(f"TRYAGAIN {error}"),
+    KeysChanging: lambda error: AtomicFailure(f"TRYAGAIN {error}"),
+    TooManyKeys: lambda error: Unsupported(str(error)),
+    ConditionFailed: lambda _: CommandError("ERR the key's value doesn't meet the command's condition"),
+    InvalidKey: _invalid_key,
+    NotAnInteger: lambda _: CommandError(NOT_INTEGER),
+    OutOfRange: lambda _: CommandError(OVERFLOW),
+    IsCounter: lambda _: WrongType(),
+    DamagedCollection: lambda _: CommandError(_DAMAGED, is_reported=True),
+    PublicationTooLong: lambda _: OverLimit("the message is too long"),
+    PublishBufferFull: lambda _: OverLimit("too many messages were published at once; try again in a second"),
+}
+
+
 def error_for(error: WriteRefused) -> CommandError:
     """Returns the error reply for an exception from the key-value map, the pub/sub broker or a command handler."""
-    if isinstance(error, CommandError):
-        return detached(error)
-    if isinstance(error, InvalidKey):
-        if error.problem is KeyProblem.NOT_UTF8:
-            return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
-        return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
-    if isinstance(error, DamagedCollection):
-        return CommandError("WRONGTYPE the key holds a damaged hash or set; delete it", is_reported=True)
-    if isinstance(error, AtomicFailed):
-        return _error_for_failure(error)
-    if isinstance(error, NotBootstrapped):
-        return CommandError(f"LOADING {error}", 503)
-    if isinstance(error, StoreDraining):
-        return CommandError("LOADING this node is stopping; try again at another one", 503)
-    if isinstance(error, PublicationTooLong):
-        return OverLimit("the message is too long")
-    if isinstance(error, PublishBufferFull):
-        return OverLimit("too many messages were published at once; try again in a second")
-    return CommandError(
-        "OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES on all "
-        "nodes",
-        507,
-        is_reported=True,
-    )
-
-
-def _error_for_failure(failure: AtomicFailed) -> CommandError:
-    """Returns the error reply for a failed atomic command. No code is ERR, which phpredis would turn into `false`."""
-    if isinstance(failure, TooManyKeys):
-        return Unsupported(str(failure))
-    # Some clients resend a command after TRYAGAIN, so that code is only for a command that has written nothing.
-    code = "TRYAGAIN" if isinstance(failure, (KeysBusy, KeysChanging)) else "NOREPLICAS"
-    return AtomicFailure(f"{code} {failure}")
+    return row_for(error, REFUSALS)(error)
 
 
 class EncodedReply(tuple[Chunk, ...]):

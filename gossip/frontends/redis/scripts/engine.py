@@ -22,12 +22,12 @@ from gossip.frontends.redis.scripts.cache import MAX_CACHED_SCRIPTS, Script, Scr
 from gossip.frontends.redis.scripts.limits import (
     MAX_BRIEF_SECONDS,
     MAX_LARGE_SCRIPTS,
+    MAX_QUEUE_SECONDS,
     MAX_SCRIPT_MEMORY_BYTES,
     MAX_SCRIPT_WALL_SECONDS,
     MAX_SMALL_BYTES,
     MAX_SMALL_SCRIPTS,
     MAX_SOURCE_BYTES,
-    MAX_TURN_SECONDS,
     SLOW_FOR_SECONDS,
     Budget,
     OutOfMemory,
@@ -141,11 +141,11 @@ class ScriptEngine:
         return script
 
     def _check_syntax(self, script: Script) -> None:
-        with suppress(OutOfMemory), self._small.lend(MAX_TURN_SECONDS) as interpreter:
+        with suppress(OutOfMemory), self._small.lend(MAX_QUEUE_SECONDS) as interpreter:
             interpreter.compile(script)
             return
         require_worker()
-        with self._large.lend(MAX_TURN_SECONDS) as interpreter:
+        with self._large.lend(MAX_QUEUE_SECONDS) as interpreter:
             interpreter.compile(script)
 
     def was_slow(self, script: bytes, is_sha: bool) -> bool:

@@ -17,7 +17,7 @@ from gossip.net.errors import NeedsThread
 MAX_SCRIPT_WALL_SECONDS = MAX_HOLD_SECONDS
 """Wall-clock time for a script, or for all scripts of a transaction, including the wait for an interpreter. After it,
 the lease on the script's keys is no longer renewed."""
-MAX_TURN_SECONDS = 10.0
+MAX_QUEUE_SECONDS = 10.0
 """Seconds that a script waits for an interpreter."""
 MAX_SCRIPT_MEMORY_BYTES = 16 * 2**20
 """Live Lua data that a script may hold when it calls a command. Its heap, with garbage and the copies that a library
@@ -65,7 +65,7 @@ class OutOfMemory(ScriptStopped):
 
 
 class TooManyScripts(ScriptStopped):
-    """A script has not got an interpreter within `MAX_TURN_SECONDS`."""
+    """A script has not got an interpreter within `MAX_QUEUE_SECONDS`."""
 
     def __init__(self) -> None:
         message = "this node is busy with slow or large scripts; nothing was written, so try again"
@@ -103,7 +103,7 @@ class Budget:
 
     def seconds_for_turn(self) -> float:
         """Returns for how long the next script may wait for an interpreter."""
-        return max(0.0, min(MAX_TURN_SECONDS, self._wall_deadline - time.monotonic()))
+        return max(0.0, min(MAX_QUEUE_SECONDS, self._wall_deadline - time.monotonic()))
 
     def begin_script(self, cpu_limit_seconds: float) -> None:
         """Starts to count a script's CPU time. Raises ScriptStopped if the earlier scripts have used up the time.

@@ -12,6 +12,7 @@ from gossip.net.limits import Limits
 from gossip.net.server import ConnectionClass, Server
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.wait_setting import WaitSetting
 from tests.support.fakes import receive_all
 from tests.unit.frontends.http.api import Api
 
@@ -48,7 +49,7 @@ class CommandPort:
             services.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"
         self.memory = ClientMemory(self.metrics.evicted_clients, max_reply_bytes)
         self.connection_class, requests = self._connections(
-            Port(self.protocol, services, self.memory, tokens, wait, logs_commands)
+            Port(self.protocol, services, self.memory, tokens, WaitSetting.parse(wait), logs_commands)
         )
         self.server = Server(
             "127.0.0.1",

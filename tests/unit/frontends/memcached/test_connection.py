@@ -149,7 +149,7 @@ def test_new_node_serves_reads_after_bootstrap() -> None:
         cache.store.put(b"a", b"1")
         for _ in range(2):
             result = SyncResult(NodeMeta("c", 2, 1, 1, 5, 9, leaving=False), in_sync=True)
-            cache.api.bootstrap.on_exchange(PEER, result)
+            cache.api.bootstrap.on_sync(PEER, result)
             cache.api.bootstrap.advance()
             cache.api.bootstrap.on_joined(cache.api.bootstrap.peers_to_join())
         assert client.recv(100) == b"VALUE a 0 1\r\n1\r\nEND\r\n"

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 import pytest
 
-from gossip.frontends.connection import admission, memory
+from gossip.frontends.connection import memory, shares
 from gossip.store.entries.collection import Fields
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
@@ -126,7 +126,7 @@ SECOND_MGET = ("MGET", *["large"] * 15)
 @pytest.mark.slow
 def test_large_reply_waits_for_a_reader_while_small_commands_run(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memory, "STALLED_SECONDS", LONG)
-    monkeypatch.setattr(admission, "PATIENCE_SECONDS", LONG)
+    monkeypatch.setattr(shares, "PATIENCE_SECONDS", LONG)
     with Redis(max_reply_bytes=16 * MIB) as node, ExitStack() as stack, node.client() as second, node.client() as third:
         first = fill_memory(node, stack)
         second.send([("PING",), SECOND_MGET])
@@ -142,7 +142,7 @@ def test_large_reply_waits_for_a_reader_while_small_commands_run(monkeypatch: py
 @pytest.mark.parametrize(("stalled", "patience"), [(0, LONG), (LONG, 0)], ids=["stopped reading", "reads too slowly"])
 def test_client_that_keeps_its_replies_makes_room_for_a_reader(monkeypatch, stalled: int, patience: int) -> None:
     monkeypatch.setattr(memory, "STALLED_SECONDS", stalled)
-    monkeypatch.setattr(admission, "PATIENCE_SECONDS", patience)
+    monkeypatch.setattr(shares, "PATIENCE_SECONDS", patience)
     with Redis(max_reply_bytes=16 * MIB) as node, ExitStack() as stack, node.client() as second:
         first = fill_memory(node, stack)
         node.memory.max_bytes = 22 * MIB  # too little for both, even if the socket has taken 6 MiB
@@ -153,7 +153,7 @@ def test_client_that_keeps_its_replies_makes_room_for_a_reader(monkeypatch, stal
 @pytest.mark.slow
 @pytest.mark.parametrize(("turn_seconds", "at_once"), [(LONG, 2), (0.01, 5)], ids=["computing", "blocked"])
 def test_two_slow_commands_run_at_once_unless_they_block(monkeypatch, turn_seconds: float, at_once: int) -> None:
-    monkeypatch.setattr(admission, "TURN_SECONDS", turn_seconds)
+    monkeypatch.setattr(shares, "SLOW_START_SECONDS", turn_seconds)
     running, resumed, spans = set(), threading.Event(), Fields.spans
 
     def held_spans(fields: Fields):

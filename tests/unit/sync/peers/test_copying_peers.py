@@ -47,14 +47,14 @@ def test_copying_peer_is_not_awaited_but_gets_pushes_and_counts_for_majorities()
     assert case.is_awaited
     case.hear(STARTING)
     assert (case.is_awaited, case.peers.push_targets(), case.peers.size()) == (False, [PEER], 1)
-    assert (case.peers.needs_any_ack(), case.peers.has_all_peers(), case.peers.running()) == (False, False, {})
+    assert (case.peers.roster().needs_any_ack, case.peers.has_all_peers(), case.peers.running()) == (False, False, {})
 
 
 @pytest.mark.parametrize("later", [[JOINING], [READY], [JOINING, STARTING]], ids=["join", "no join", "after the join"])
 def test_peer_is_awaited_once_it_has_joined_or_is_ready(later) -> None:
     case = Case()
     case.hear(STARTING, *later)
-    assert (case.is_awaited, case.peers.needs_any_ack()) == (True, True)
+    assert (case.is_awaited, case.peers.roster().needs_any_ack) == (True, True)
 
 
 def test_join_counts_although_it_comes_before_the_peers_address_is_known() -> None:
@@ -87,11 +87,11 @@ def test_new_pod_whose_node_does_not_listen_yet_needs_no_ack_for_30_seconds() ->
     for seconds in (0, 29, 1):
         case.clock.now += seconds
         case.peers.failed(PEER, State.DEAD)
-        needs_ack.append(case.peers.needs_any_ack())
+        needs_ack.append(case.peers.roster().needs_any_ack)
     assert needs_ack == [False, False, True]
 
 
 def test_dead_address_that_is_as_old_as_this_node_needs_an_ack() -> None:
     case = Case(OWN, PEER)
     case.peers.failed(PEER, State.DEAD)
-    assert case.peers.needs_any_ack()
+    assert case.peers.roster().needs_any_ack

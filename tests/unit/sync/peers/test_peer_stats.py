@@ -116,7 +116,7 @@ def test_only_exchanges_change_the_sync_state_however_rare_they_are(
     reports.answered(sender(1), False, A, 0.002, 0)
     for second, succeeded in exchanges.items():
         now.now = 1000.0 + second
-        reports.exchanged(A, succeeded)
+        reports.synced(A, succeeded)
     now.now += 200.0
     reports.called(sender(1), in_sync=False)
     overview = reports.overview([A])
@@ -131,7 +131,7 @@ def test_bootstrap_of_a_peer_is_neither_in_sync_nor_a_lasting_difference(now: Fa
         now.now += 30.0
         reports.answered(sender(1)._replace(starting=starting), False, A, 0.002, 0)
         if succeeded is not None:
-            reports.exchanged(A, succeeded)
+            reports.synced(A, succeeded)
         states.append(reports.latest()[0].sync_state.value)
     assert states == ["starting", "starting", "starting", "unknown", "in sync"]
 
@@ -139,7 +139,7 @@ def test_bootstrap_of_a_peer_is_neither_in_sync_nor_a_lasting_difference(now: Fa
 def test_restarted_peer_has_to_be_compared_again(now: FakeMonotonicClock) -> None:
     reports = PeerStatsTable(now, lambda _: 0.0)
     reports.answered(sender(1), True, A, 0.002, 0)
-    reports.exchanged(A, succeeded=True)
+    reports.synced(A, succeeded=True)
     reports.answered(sender(2), True, A, 0.002, 0)
     assert [peer.sync_state for peer in reports.latest()] == [SyncState.UNKNOWN]
 

@@ -7,6 +7,7 @@ import pytest
 from gossip.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
+from gossip.sync.push.wait_setting import ALL
 from tests.support.fakes import items_of, make_anti_entropy, make_store
 from tests.support.replication import Cluster, Write
 
@@ -271,6 +272,6 @@ def test_waiting_for_all_of_more_than_64_pods_is_warned_about_once(peers, warnin
 
 
 def test_wait_ends_at_the_deadline_although_no_replicator_runs():
-    write = PendingWrite([b"k"], "all", time.monotonic() + 0.01)
+    write = PendingWrite([b"k"], ALL, time.monotonic() + 0.01)
     assert write.wait() == (0, False)
     assert write.is_done

@@ -9,7 +9,7 @@ Invariants:
 - FIFO: a command passes those that wait only if it is not slow, and leaves enough memory for the first of them.
 - No deadlock: a client holds no share while it waits for one. A share that can't fit is granted once it is the only
   one, and no client that reads is about to free enough memory.
-- Blocking delays nobody for long: a slow command that has run for `TURN_SECONDS` may be waiting for its keys, so
+- Blocking delays nobody for long: a slow command that has run for `SLOW_START_SECONDS` may be waiting for its keys, so
   another may start. Their shares still limit how many run.
 """
 
@@ -24,9 +24,9 @@ from typing import Protocol
 from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import require_worker
 
-MAX_SLOW_COMMANDS, TURN_SECONDS = 2, 0.25
-"""The most slow commands that start within `TURN_SECONDS` and still run. Python runs one thread at a time, so more
-would finish no sooner, and each makes the event loops wait for the GIL."""
+MAX_SLOW_COMMANDS, SLOW_START_SECONDS = 2, 0.25
+"""The most slow commands that start within `SLOW_START_SECONDS` and still run. Python runs one thread at a time, so
+more would finish no sooner, and each makes the event loops wait for the GIL."""
 
 PATIENCE_SECONDS = 10.0
 """Seconds for which the first waiting command lets slow readers keep the memory that it needs."""
@@ -53,7 +53,7 @@ class _Waiter:
     patient_until: MonotonicSeconds = math.inf
 
 
-class Admission:
+class Shares:
     """The shares of all Redis and memcached clients, and the queue for them. Thread-safe."""
 
     def __init__(
@@ -70,8 +70,8 @@ class Admission:
         self._lock = threading.Lock()
         self._shares: dict[ShareHolder, int] = {}
         self._acquired = 0
-        self._turns: dict[ShareHolder, MonotonicSeconds] = {}
-        """When the turn of each slow command ends."""
+        self._starting: dict[ShareHolder, MonotonicSeconds] = {}
+        """For each slow command: until when it counts towards `MAX_SLOW_COMMANDS`."""
         self._queue: deque[_Waiter] = deque()
 
     def acquire(self, holder: ShareHolder, size: int, is_slow: bool, send_replies: Callable[[], bool]) -> None:
@@ -81,7 +81,7 @@ class Admission:
         """
         waiter = _Waiter(size, is_slow)
         with self._lock:
-            may_pass = not (self._queue and is_slow) and self._has_turn(waiter)
+            may_pass = not (self._queue and is_slow) and self._may_start(waiter)
             if may_pass and self._missing_bytes(size + (self._queue[0].size if self._queue else 0)) <= 0:
                 self._grant(holder, waiter)
                 return
@@ -111,7 +111,7 @@ class Admission:
     def _try_as_first(self, holder: ShareHolder, waiter: _Waiter) -> bool:
         """Grants the share of the first waiter, or returns False. Disconnects the clients that keep it waiting."""
         with self._lock:
-            if not self._has_turn(waiter):
+            if not self._may_start(waiter):
                 return False
             others = [*self._shares]
             draining = 0 if others else self._draining_bytes(holder)  # first, because clients read meanwhile
@@ -131,19 +131,19 @@ class Admission:
     def _missing_bytes(self, size: int) -> int:
         return self._acquired + size - self._free_bytes()
 
-    def _has_turn(self, waiter: _Waiter) -> bool:
+    def _may_start(self, waiter: _Waiter) -> bool:
         now = time.monotonic()
-        return not waiter.is_slow or sum(end > now for end in self._turns.values()) < MAX_SLOW_COMMANDS
+        return not waiter.is_slow or sum(end > now for end in self._starting.values()) < MAX_SLOW_COMMANDS
 
     def _grant(self, holder: ShareHolder, waiter: _Waiter) -> None:
         self._shares[holder] = self._shares.get(holder, 0) + waiter.size
         self._acquired += waiter.size
         if waiter.is_slow:
-            self._turns[holder] = time.monotonic() + TURN_SECONDS
+            self._starting[holder] = time.monotonic() + SLOW_START_SECONDS
 
     def _release(self, holder: ShareHolder) -> None:
         self._acquired -= self._shares.pop(holder, 0)
-        self._turns.pop(holder, None)
+        self._starting.pop(holder, None)
         self._wake_first()
 
     def _wake_first(self) -> None:

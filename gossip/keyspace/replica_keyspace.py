@@ -1,0 +1,303 @@
+"""The keyspace of the local replica: each write is stored at once, under the locks of `isolation.py`."""
+
+import random
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
+from itertools import islice
+
+from gossip.keyspace.attributes import Attributes
+from gossip.keyspace.isolation import KeyLocks, Keys
+from gossip.keyspace.keys import check_key, is_internal, is_valid
+from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace, batches
+from gossip.keyspace.policy import POLICIES
+from gossip.keyspace.write_record import WriteRecord
+from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
+from gossip.store.entries.entry import INTERNAL, Entry, has_value
+from gossip.store.errors import StoreDraining, StoreFull
+from gossip.store.keys.databases import database_prefix
+from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
+from gossip.store.keys.usage import stored_bytes
+from gossip.store.retention.eviction import FLUSH_KEY
+from gossip.store.store import Condition, Store
+from gossip.sync.read_gate import ReadGate
+
+_RNG = random.Random()
+
+
+class ReplicaKeyspace(Keyspace):
+    """The `Keyspace` over this node's store.
+
+    Thread-safe, except that an instance with a `record`, which tracks one client's writes for replication, belongs to
+    that client.
+    """
+
+    is_draft = False
+
+    def __init__(
+        self, store: Store, reads: ReadGate, locks: KeyLocks | None = None, record: WriteRecord | None = None
+    ) -> None:
+        super().__init__(store.limits.value_bytes, POLICIES[store.eviction_policy], store.clock.wall)
+        self._store = store
+        self._reads = reads
+        self._locks = locks = locks or KeyLocks()
+        self._mutex = locks.mutex
+        self._record = record
+        self._touch = store.cache.reads.add  # as `Store.touch`, but saves each GET a call
+        self.long_transactions: Collection[int] = locks.long_transactions
+        """IDs of the threads that have locked keys for a slow operation, such as a write of many keys.
+
+        While there are any, each keyspace operation may block.
+        """
+
+    @property
+    def rng(self) -> random.Random:
+        return _RNG
+
+    def recording(self, record: WriteRecord) -> "ReplicaKeyspace":
+        """Returns a view of this keyspace for one client, which adds each key that it writes to `record`.
+
+        The client's reply can then wait until peers have acked these keys.
+        """
+        return ReplicaKeyspace(self._store, self._reads, self._locks, record)
+
+    def note_unacked(self, keys: Iterable[bytes]) -> None:
+        """Notes that some peer lacks the client's atomic write of these keys, so that Redis' WAIT sends it again."""
+        if self._record:
+            self._record.add_unacked(keys)
+
+    def _lock(self, keys: Collection[bytes]) -> AbstractContextManager[None]:
+        return self._locks.lock(keys)
+
+    # Reading
+
+    def get(self, key: bytes, touch: bool = True) -> Entry | None:
+        with self._mutex:
+            if self.long_transactions:
+                self._locks.wait_to_read((key,))
+            entry = self._store.get(key)
+        if entry is None or key[0] == INTERNAL:
+            return None
+        if touch:
+            self._touch(key)
+        return entry
+
+    def get_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        if len(keys) == 1:
+            entry = self.get(keys[0])
+            return [(keys[0], entry)] if entry else []
+        found = self.peek_many(keys)
+        self._store.cache.reads.update([key for key, _ in found])
+        return found
+
+    def peek_many(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        if len(keys) > MAX_SHORT_READS:
+            with self.long_read(keys):
+                return [item for batch in batches(keys, MAX_SHORT_READS) for item in self._find_all(batch)]
+        return self._peek_batch(keys)
+
+    def long_read(self, keys: Iterable[bytes]) -> AbstractContextManager[None]:
+        return self._locks.lock_long(frozenset(keys), is_read_only=True)
+
+    def _peek_batch(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        with self._mutex:
+            if self.long_transactions:
+                self._locks.wait_to_read(keys)
+            return self._find_all(keys)
+
+    def _find_all(self, keys: Sequence[bytes]) -> list[tuple[bytes, Entry]]:
+        store, counters = self._store, self._store.counter_keys
+        if counters and not counters.keys().isdisjoint(keys):
+            # Reading a counter sums one entry per node, which is slow, so a repeated key is looked up only once.
+            entries = {key: store.get(key) for key in {*keys} if not is_internal(key)}
+            return [(key, entry) for key in keys if (entry := entries.get(key))]
+        now = self.now()
+        stored = store.get_all_stored(keys)
+        return [(key, entry) for key, entry in stored if has_value(entry, now) and not is_internal(key)]
+
+    def get_stored(self, key: bytes) -> Entry | None:
+        return self._store.get_stored(key)
+
+    def size_of(self, key: bytes) -> int | None:
+        entry = self.peek(key)
+        return stored_bytes(self._store, key, entry) if entry else None
+
+    def has_room_for(self, key: bytes, value: bytes, attributes: Attributes) -> bool:
+        try:
+            with self._store.lock:
+                self._store.capacity.check({key: (value, attributes)})
+        except StoreFull:
+            return False
+        return True
+
+    def is_counter(self, key: bytes) -> bool:
+        return self._store.is_counter(key)
+
+    def is_flushable(self, key: bytes) -> bool:
+        return self._store.is_flushable(key)
+
+    def touch(self, key: bytes) -> None:
+        self._store.touch(key)
+
+    def was_read(self, key: bytes) -> bool:
+        return self._store.cache.was_read(key)
+
+    # Listing
+
+    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
+        keys, cursor = self._store.scan(cursor, count, wanted)
+        return [*self._with_value(keys)], cursor
+
+    def all_keys(self, wanted: KeyFilter = ALL_KEYS) -> Iterator[bytes]:
+        cursor = 0
+        while True:
+            keys, cursor = self._store.scan(cursor, MAX_SHORT_READS, wanted)
+            yield from self._with_value(keys)
+            if not cursor:
+                return
+            time.sleep(0)
+
+    def count_keys(self, database: bytes) -> int:
+        with self._mutex:
+            self._locks.wait_to_read(None)
+            listed, unswept = self._store.count_keys(database)
+        doubtful = {key for key in map(client_key, unswept) if key and database_prefix(key) == database}
+        return listed - len(doubtful) + sum(1 for _ in self._with_value(doubtful))
+
+    def _with_value(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        """Yields those of the keys that have a value in the store."""
+        for batch in batches(keys, MAX_SHORT_READS):
+            yield from (key for key, _ in self._peek_batch(batch))
+
+    def find_keys(self, wanted: KeyFilter, limit: int) -> list[bytes]:
+        with self._locks.listing_lock():
+            return [*islice(self.all_keys(wanted), limit)]
+
+    def sorted_keys(self, prefix: bytes, after: bytes, batch: int) -> Iterator[bytes]:
+        """Yields the keys with this prefix that sort behind `after`, in ascending order. Some may have no value.
+
+        `batch` is the number of keys to fetch from the store at a time.
+        """
+        first, excluded = (prefix, False) if prefix > after else (after, True)
+        while keys := self._store.keys_from(first, batch, excluded):
+            for key in keys:
+                if not key.startswith(prefix):
+                    return
+                yield key
+            first, excluded = keys[-1], True
+
+    # Writing one key
+
+    def put(
+        self, key: bytes, value: bytes, attributes: Attributes = b"", condition: Condition | None = None
+    ) -> tuple[Entry, bool]:
+        check_key(key)
+        with self._mutex:
+            if self.long_transactions:
+                self._locks.wait_for((key,))
+            written = self._store.write(key, value, attributes, condition)
+        if self._record:
+            self._record.add((key,))
+        return written
+
+    def add(
+        self,
+        key: bytes,
+        amount: int,
+        attributes: Attributes = b"",
+        condition: Condition | None = None,
+        accepts: Callable[[int], bool] | None = None,
+    ) -> int:
+        check_key(key, MAX_COUNTER_KEY_BYTES)
+        with self._mutex:
+            if self.long_transactions:
+                self._locks.wait_for((key,))
+            total = self._store.add(key, amount, attributes, condition, accepts=accepts)
+        self.record_write((key,))
+        return total
+
+    def change_attributes(
+        self, key: bytes, change: Callable[[Entry], Attributes], condition: Condition | None = None
+    ) -> Entry | None:
+        return self._change(key, partial(self._store.change_attributes, key, change, condition))
+
+    def set_expiry(self, key: bytes, expiry: int, condition: Condition | None = None) -> Entry | None:
+        return self._change(key, partial(self._store.set_expiry, key, expiry, condition))
+
+    def _change(self, key: bytes, change: Callable[[], Entry | None]) -> Entry | None:
+        if is_internal(key):
+            return None
+        with self._locks.lock((key,)):
+            entry = change()
+        if entry is not None:
+            self.record_write((key,))
+        return entry
+
+    def count_request(self, key: bytes, quota: int, seconds: int, cost: int) -> tuple[bool, int, int]:
+        """Counts a request as `cost` requests against the key's limit of `quota` per `seconds`, if the limit allows it.
+
+        Returns (is allowed, remaining quota, seconds to wait).
+        """
+        return self._store.count_request(key, quota, seconds, cost)
+
+    # Writing several keys
+
+    def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
+        for key in items:
+            check_key(key)
+        if len(items) <= MAX_SHORT_WRITES:
+            with self._locks.lock(items):
+                created = self._store.put_all(items, condition)
+        else:
+            sizes = {key: len(value) + len(attributes) for key, (value, attributes) in items.items()}
+            with self._locks.lock_long(items):
+                self._check_all(items, condition)
+                with self._store.capacity.checked_once(sizes):
+                    parts = batches(items.items(), MAX_SHORT_WRITES)
+                    created = sum(self._store.put_all(dict(batch)) for batch in parts)
+        self.record_write(items)
+        return created
+
+    def delete(self, keys: Collection[bytes], condition: Condition | None = None) -> int:
+        keys = [*filter(is_valid, dict.fromkeys(keys))]
+        delete = partial(self._store.delete, unseen=not self._reads.is_open)
+        if len(keys) <= MAX_SHORT_WRITES:
+            with self._locks.lock(keys):
+                deleted = delete(keys, condition)
+        else:
+            with self._locks.lock_long(keys):
+                self._check_all(keys, condition)
+                deleted = sum(map(delete, batches(keys, MAX_SHORT_WRITES)))
+        if deleted:
+            self.record_write(keys)
+        return deleted
+
+    def flush_cache(self) -> None:
+        with self._locks.lock_long(None):
+            self._store.flush_cache()
+        self.record_write((FLUSH_KEY,))
+
+    def record_write(self, keys: Collection[bytes]) -> None:
+        """Notes that the client has written these keys, so that its reply can wait for their acks."""
+        if self._record:
+            self._record.add(keys)
+
+    # Transactions
+
+    def transaction(self, keys: Keys, sizes: Mapping[bytes, int], is_slow: bool) -> AbstractContextManager[None]:
+        return self._with_room(self._locks.lock_long(keys) if is_slow else self._locks.lock(keys), sizes)
+
+    @contextmanager
+    def _with_room(self, isolation: AbstractContextManager[None], sizes: Mapping[bytes, int]) -> Iterator[None]:
+        with isolation:
+            if sizes and self._store.draining:
+                raise StoreDraining
+            with self._store.capacity.checked_once(sizes):
+                yield
+
+    def start_draining(self, seconds: float) -> None:
+        """Prepares for shutdown: waits up to `seconds` for running transactions, then refuses all client writes."""
+        with self._mutex:
+            self._locks.wait_for(None, seconds)
+            self._store.start_draining()
