@@ -1,4 +1,7 @@
-"""Measures how long each HTTP endpoint and each memcached command blocks other clients, in a map with a million keys.
+"""Measures how long batch jobs and expensive requests delay other clients.
+
+The first table has the longest latencies beside each batch job, on three nodes with 200,000 keys. These are wall times,
+so they need an idle machine. The second has each HTTP endpoint and memcached command, in a map with a million keys.
 
 Each request is sent in its most expensive form, one at a time. Meanwhile, two probing clients loop: one reads a key,
 and one writes a key. The table shows the node's CPU time for the request, and the longest latency of each probe. A
@@ -12,10 +15,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from statistics import median
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
-from bench.common import argument_parser
+from bench.common import argument_parser, print_cells
 from bench.measurement import cpu_seconds
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS
@@ -24,6 +29,7 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
+from tests.support.batch_jobs import JOBS, MIN_KEYS, beside
 from tests.support.hostile.attack import status_of
 from tests.support.hostile.messages import now, sender
 from tests.support.hostile.ports import post
@@ -31,6 +37,7 @@ from tests.support.nodes import RunningNode
 
 MAX_DELAY_MS = 50.0
 """A row is marked SLOW if a probe waited longer than this many milliseconds."""
+MAX_JOB_DELAY_MS = 100.0
 PIPELINE_BYTES = 8000
 """Size of a pipeline of requests: about as many bytes as the node takes from a socket in one read."""
 LARGE = b"[" + b"0," * 520_000 + b"0]"
@@ -329,12 +336,33 @@ def cases(node: RunningNode, count: int) -> Iterator[tuple[int, Case, int, tuple
         yield from ((node.memcached_port, case, node.memcached_port, MEMCACHED_PROBES) for case in group)
 
 
+def measure_jobs(names: list[str], keys: int, runs: int) -> None:
+    print("| job | GET | acked SET | INCR | /healthz | unacked | |\n| --- |" + " ---: |" * 5 + " --- |", flush=True)
+    for name in names:
+        rows = []
+        for _ in range(runs):
+            with TemporaryDirectory() as folder, beside(name, Path(folder), keys) as (_, longest, unacked):
+                rows.append([*longest.values(), unacked])
+        *latencies, counts = zip(*rows, strict=True)
+        delays = [1000 * median(column) for column in latencies]
+        slow = "" if max(delays) <= MAX_JOB_DELAY_MS and not any(counts) else "SLOW"
+        print_cells(name, *(f"{delay:,.0f} ms" for delay in delays), sum(counts), slow)
+    print()
+
+
 def main(arguments: list[str]) -> None:
     parser = argument_parser("delays", __doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000, help="default 1,000,000")
+    parser.add_argument("--keys", type=int, help="default 200,000 for jobs, and 1,000,000 for requests")
     parser.add_argument("--runs", type=int, default=1, help="default 1")
+    parser.add_argument("--only", choices=["jobs", "requests"], help="print only this table")
     parser.add_argument("prefixes", nargs="*", help="measure only rows that begin with one of these prefixes")
     options = parser.parse_args(arguments)
+    jobs = [name for name in JOBS if name.startswith(tuple(options.prefixes) or "")]
+    if jobs and options.only != "requests":
+        measure_jobs(jobs, max(options.keys or 200_000, MIN_KEYS), options.runs)
+    if options.only == "jobs":
+        return
+    options.keys = options.keys or 1_000_000
     with RunningNode("--max-store-bytes=2Gi", "--memcached-port=0") as node:
         merge(node, plain(b"p", options.keys // 2))
         merge(node, plain(b"c", options.keys // 2, attributes=CACHED))

@@ -15,9 +15,9 @@ moving the shards instead is less safe.
 
 Invariants:
 
-- Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes.
-- Usually one node folds: the node with the lowest ID begins a *pass* over the counters when the nodes change. The
-  other nodes look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
+- Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes, or earlier if room is short.
+- Usually one node folds: the node with the lowest ID begins a *pass* over the counters when the nodes change, and as
+  the map fills. The others look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
 - Bounded: a call of `tick` examines and folds a limited number of shards, in batches that run one after the other.
 """
 
@@ -36,6 +36,12 @@ from gossip.sync.push.wait_setting import ALL
 
 MAX_FORMER_SHARDS = 4
 """A counter is folded once it has this many shards of former nodes."""
+
+TIGHT_FILL = 0.5
+"""In a fuller map, one such shard is enough. Otherwise a rollout could double the counters' size, and fill the map."""
+
+GROWTH_PER_PASS = 0.05
+"""In such a map, a pass begins each time that the fill has risen by this much."""
 
 PASS_SECONDS = 300.0
 """Seconds between two passes while the nodes stay the same. These passes find the counters that an earlier pass could
@@ -74,6 +80,8 @@ class Folder:
         self._rng = rng
         self._nodes: Set[int] = frozenset()
         """The IDs of the running nodes at the latest tick, this node's included."""
+        self._fill_at_pass = 0.0
+        """How full the map was when the latest pass began, or the lowest fill since."""
         self._next_pass_at = now() + PASS_SECONDS
         self._retry_seconds = 1.0
         self._unexamined: list[bytes] = []
@@ -94,7 +102,12 @@ class Folder:
                 log.info(_NOT_YET, extra={"cause": "a peer doesn't answer, or has vanished"})
             return
         self._follow_nodes()
-        if not self._unexamined and self._now() >= self._next_pass_at:
+        fill = self._store.capacity.fill()
+        self._fill_at_pass = min(self._fill_at_pass, fill)
+        has_grown = fill > max(TIGHT_FILL, self._fill_at_pass + GROWTH_PER_PASS)
+        is_due = self._now() >= self._next_pass_at or (has_grown and self._store.node_id == min(self._nodes))
+        if is_due and not self._unexamined:
+            self._fill_at_pass = fill
             keys = [*self._store.counter_keys]
             first = self._rng.randint(0, len(keys))  # so that a batch that keeps failing doesn't end each pass
             self._unexamined, self._next_pass_at = keys[first:] + keys[:first], self._now() + PASS_SECONDS
@@ -132,11 +145,13 @@ class Folder:
         """Takes counters out of `_unexamined`, and yields the keys of those that need a fold, in batches."""
         batch: list[bytes] = []
         examined = shards = key_bytes = 0
+        is_tight = self._store.capacity.fill() > TIGHT_FILL
         while self._unexamined and examined < EXAMINED_PER_TICK:
             key = self._unexamined.pop()
             owners = self._store.shard_owners(key)
             examined += 1 + len(owners)
-            if sum(owner not in self._nodes for owner in owners) >= MAX_FORMER_SHARDS and self._store.plan_fold(key):
+            former = sum(owner not in self._nodes for owner in owners)
+            if former >= (1 if is_tight and len(owners) > 1 else MAX_FORMER_SHARDS) and self._store.plan_fold(key):
                 batch.append(key)
                 shards, key_bytes = shards + len(owners), key_bytes + len(key)
                 if shards >= BATCH_SHARDS or key_bytes >= MAX_KEYS_BYTES // 2:

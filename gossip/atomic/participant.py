@@ -104,6 +104,7 @@ class Participant:
         if floor >= request.ballot:
             return Vote(is_yes=True, floor=floor)
         if accepts_ballot and self._consents(request.keys, request.command_id % NODE_COUNTS):
+            self._store.expect_fold(request.ballot)
             return Vote(is_yes=True, consents=True)
         return YES
 

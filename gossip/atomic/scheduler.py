@@ -30,6 +30,7 @@ from gossip.atomic.coordinator import (
     Replies,
     Sleep,
     Steps,
+    healthy_peers,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
 from gossip.atomic.execution import Execution
@@ -44,10 +45,15 @@ from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
+from gossip.sync.wire import codec
 
 MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
+
+PING_SECONDS = 0.2
+"""Seconds between the pings of a node whose jobs wait. So all nodes find a silent peer in the same second. Otherwise
+each would spend that second while it holds the keys, one after the other."""
 
 _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
@@ -110,6 +116,7 @@ class Scheduler:
         self._done: deque[Job] = deque()
         """The jobs that the current step has finished. Their clients are woken together at its end."""
         self._gathering = Gathering()
+        self._ping_at: MonotonicSeconds = math.inf
         self._has_changed = False
         """Whether groups must be formed again, because a job has arrived, or a group has ended while jobs wait."""
         self._is_urgent = False
@@ -160,10 +167,23 @@ class Scheduler:
                 self._resume(running, round_trip.replies() if round_trip else {})
         self._start_groups(now)
         self._wake_clients()
-        due_at = min([queue.due_at, *[running.resume_at for running in self._running]])
+        self._ping_peers(now)
+        due_at = min([queue.due_at, self._ping_at, *[running.resume_at for running in self._running]])
         if self._submitted or self._has_changed:
             return min(due_at, max(now, self._gathering.due_at(self._waiting)))
         return due_at
+
+    def _ping_peers(self, now: MonotonicSeconds) -> None:
+        if not self._queue.jobs:
+            self._ping_at = math.inf
+        elif now >= self._ping_at:
+            self._ping_at = now + PING_SECONDS
+            ping = [self._anti_entropy.ping_message()]
+            codec.cache_encodings(ping)
+            for address in healthy_peers(self._node.peers):
+                self._environment.send(address, ping, lambda _: None)
+        else:
+            self._ping_at = min(self._ping_at, now + PING_SECONDS)
 
     # Starting
 

@@ -29,8 +29,9 @@ lets it finish, instead of blocking until the transaction ends."""
 class KeyLocks:
     """The locks that isolate transactions on one node's keyspace. Thread-safe."""
 
-    def __init__(self) -> None:
-        self.mutex = threading.RLock()
+    def __init__(self, mutex: "threading.RLock") -> None:
+        """`mutex` is the store's `read_mutex`."""
+        self.mutex = mutex
         self.long_transactions: set[int] = set()
         """IDs of the threads that run a long transaction, or are about to. While the set is not empty, any keyspace
         operation may block, so event loops pass their clients to worker threads."""

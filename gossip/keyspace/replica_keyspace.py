@@ -1,6 +1,7 @@
 """The keyspace of the local replica: each write is stored at once, under the locks of `isolation.py`."""
 
 import random
+import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -13,6 +14,7 @@ from gossip.keyspace.keys import check_key, is_internal, is_valid
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace, batches
 from gossip.keyspace.policy import POLICIES
 from gossip.keyspace.write_record import WriteRecord
+from gossip.net.blocking import require_worker
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES, client_key
 from gossip.store.entries.entry import INTERNAL, Entry, has_value
 from gossip.store.errors import StoreDraining, StoreFull
@@ -41,7 +43,7 @@ class ReplicaKeyspace(Keyspace):
         super().__init__(store.limits.value_bytes, POLICIES[store.eviction_policy], store.clock.wall)
         self._store = store
         self._reads = reads
-        self._locks = locks = locks or KeyLocks()
+        self._locks = locks = locks or KeyLocks(threading.RLock())
         self._mutex = locks.mutex
         self._record = record
         self._touch = store.cache.reads.add  # as `Store.touch`, but saves each GET a call
@@ -277,6 +279,12 @@ class ReplicaKeyspace(Keyspace):
         with self._locks.lock_long(None):
             self._store.flush_cache()
         self.record_write((FLUSH_KEY,))
+
+    def await_room(self) -> None:
+        """Evicts what earlier writes have displaced. The caller must hold no lock. Raises NeedsThread."""
+        if self._store.cache.is_overfull:
+            require_worker()
+            self._store.cache.make_room()
 
     def record_write(self, keys: Collection[bytes]) -> None:
         """Notes that the client has written these keys, so that its reply can wait for their acks."""

@@ -7,7 +7,7 @@ from itertools import islice
 
 from gossip.keyspace.keys import is_internal
 from gossip.store.entries.attributes import has_revision
-from gossip.store.outbox import BATCH_KEYS
+from gossip.store.outbox import BATCH_KEYS, GROUP_KEYS
 from gossip.store.store import Store
 from gossip.sync.push.acks import Acks, PendingWrite
 from gossip.sync.push.wait_setting import ALL, NO_WAIT, WaitSetting
@@ -76,7 +76,7 @@ class WriteRecord:
     @property
     def is_large(self) -> bool:
         """Whether the writes to wait for have too many keys for one message, so that `replicate` must batch them."""
-        return len(self._claimed) > BATCH_KEYS
+        return len(self._claimed) > GROUP_KEYS
 
     def start(self, wanted: WaitSetting, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
         """Sends the client's new writes to the peers, and returns at once. Pass the result to `finish` for the acks.

@@ -335,7 +335,7 @@ class Draft:
         )
 
     def apply(self) -> list[bytes]:
-        """Stores the draft's changes, and returns the changed keys. Raises StoreFull or StoreDraining."""
+        """Stores the changes, and returns the keys for the caller to replicate. Raises StoreFull or StoreDraining."""
         items = {key: state.item for key, state in self._keys.items() if state.item and not state.is_fold}
         folds = {key: state.item for key, state in self._keys.items() if state.item and state.is_fold}
         replayed = {key: state for key, state in self._keys.items() if state.replays}
@@ -344,7 +344,9 @@ class Draft:
             if folds:
                 self._store.write_at(self._stamp, FOLD_ORIGIN, folds)
             for key, state in replayed.items():
-                self._replay(key, state)
+                # A push would show the peers some of the changes before the others.
+                with self._store.outbox.withholding([self._store.own_shard_key(key), *self._store.entry_keys(key)]):
+                    self._replay(key, state)
         return [*(items | folds | replayed)]
 
     def _sizes(self) -> dict[bytes, int]:

@@ -5,11 +5,14 @@ Invariants:
 - Convergence: all nodes end up with the same entry for a key, in whichever order and however often entries arrive.
 - Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
   store is full. Refusals are counted by reason.
+- No bare anchor: a counter's anchor has the value 0, which the counter may never have had. So it is merged together
+  with the shards in its message, while no client reads.
 - Overwritten values stay gone: a key's tombstone must be kept until all of its older values have expired, or one could
   return. So if this node knows of an older value that expires later than the peer is aware of, the merged entry records
   that expiry, and is sent back to the peer.
 """
 
+import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -27,11 +30,14 @@ from gossip.store.entries.entry import (
     last_use,
     newest,
 )
+from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.entries.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.restart_guard import RestartGuard
-from gossip.store.table import Table
+from gossip.store.table import LOCK_BATCH_SIZE, Table
+
+_Items = list[tuple[bytes, Entry]]
 
 PEER_ALLOWANCE = 2
 """Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.
@@ -106,7 +112,14 @@ class Merger:
             self._table.after_change()
         else:
             ordered.sort(key=self._merge_order)
+            ordered, counters = _split_anchored(ordered)
             self._table.in_batches(ordered, lambda batch: self._merge_batch(batch, result))
+            for batch in counters:
+                with self._table.read_mutex, self._table.lock:
+                    self._merge_batch(batch, result)
+                self._table.after_change()
+                if batch is not counters[-1]:
+                    time.sleep(0)
         return result
 
     def _merge_order(self, item: tuple[bytes, Entry]) -> int:
@@ -251,6 +264,23 @@ class Merger:
             return True
         is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None
         return is_tombstone_or_integer and key in self._counters.shards.counter_keys
+
+
+def _split_anchored(items: _Items) -> tuple[_Items, list[_Items]]:
+    """Takes out the entries that may be anchors, and their shards. Returns the rest, and those in batches that split no
+    counter. In `items`, each shard must follow its base."""
+    counters: dict[bytes, _Items] = {key: [] for key, entry in items if may_be_anchor(entry)}
+    if not counters:
+        return items, []
+    rest: _Items = []
+    for item in items:
+        counters.get(client_key(item[0]), rest).append(item)
+    batches: list[_Items] = [[]]
+    for entries in counters.values():
+        if len(batches[-1]) >= LOCK_BATCH_SIZE:
+            batches.append([])
+        batches[-1] += entries
+    return rest, batches
 
 
 def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:

@@ -13,16 +13,21 @@ Invariants:
 import threading
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
 from itertools import chain
 
 BULK_KEYS = 100
 """This many keys, written together or queued together, are a bulk load. Other writes are sent to peers first."""
 
-BATCH_KEYS = 2_000
-"""Keys that are sent to peers at a time. A peer merges them within some tens of milliseconds."""
+BATCH_KEYS = 200
+"""Keys of a bulk load that are sent to peers at a time. A peer merges them in some milliseconds, while other writes
+wait behind them."""
 
-MAX_FULL_BATCHES = 1_000
-"""Limit on the batches, usually of 2,000 keys each, that wait for replication. They take about 16 MB at most, as they
+GROUP_KEYS = 2_000
+"""The most keys of clients' writes that are sent together, and share one wait for acks."""
+
+MAX_FULL_BATCHES = 10_000
+"""Limit on the batches, usually of `BATCH_KEYS` each, that wait for replication. They take about 16 MB at most, as they
 only refer to the store's keys. A key that has left the store meanwhile takes its own bytes in addition."""
 
 
@@ -39,6 +44,7 @@ class Outbox:
         """The backlog, oldest batch first. On overflow, the oldest is dropped."""
         self._claimed: dict[bytes, None] = {}
         """The claimed keys, as an ordered set."""
+        self._withheld: set[bytes] = set()
         self._took_latest = False
         """Whether `take` last returned `_latest`. It alternates with the backlog."""
         self._wake: Callable[[], None] | None = None
@@ -49,7 +55,7 @@ class Outbox:
 
     def add(self, key: bytes) -> None:
         """Queues the key of an entry that has just been stored, to be sent to peers."""
-        if self._wake is None:
+        if self._wake is None or (self._withheld and key in self._withheld):
             return
         keys = self._latest
         is_first = not keys
@@ -68,6 +74,15 @@ class Outbox:
             del self._latest[key]
         if postponed:
             self._full_batches.append(postponed)
+
+    @contextmanager
+    def withholding(self, keys: Collection[bytes]) -> Iterator[None]:
+        """Ignores the writes of these keys during the `with` block, because the caller sends them all together."""
+        self._withheld.update(keys)
+        try:
+            yield
+        finally:
+            self._withheld.difference_update(keys)
 
     def claim(self, keys: Collection[bytes]) -> None:
         """Claims these keys for their writer. The caller must later `discard` or `release` them."""

@@ -71,7 +71,7 @@ class Store:
         # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
         self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
-        self.lock, self.outbox = table.lock, table.outbox
+        self.lock, self.read_mutex, self.outbox = table.lock, table.read_mutex, table.outbox
         self.eviction_policy = eviction_policy
         """The setting EVICTION_POLICY, by which the keyspace marks values. The store evicts whatever is marked."""
         self._near_value_bytes = near_limit.WARN_FROM * table.limits.value_bytes
@@ -93,7 +93,6 @@ class Store:
         self._listing = KeyListing(table, self.counter_keys)
         self._merger = Merger(table, counters, self.expiry, self.cache)
         self.replication_lag = self._merger.replication_lag
-        self._gc_freezer = GcFreezer(table)
         self._register_listeners()
 
     def _register_listeners(self) -> None:
@@ -108,7 +107,7 @@ class Store:
             change=[self._listing.on_change, self.changes.on_change, self._counters.on_change],
             drop=[self.changes.on_drop],
             catch_up=[self.clock_repair.repair_key, self.cache.remove_if_flushed],
-            unlocked=[self._gc_freezer.freeze_if_due, self.cache.enforce_limits, self.changes.notify],
+            unlocked=[GcFreezer(self._table).freeze_if_due, self.cache.enforce_limits, self.changes.notify],
         )
         self._table.subscribe(listeners)
 
@@ -246,12 +245,7 @@ class Store:
             entry = table.write(key, value, attributes)
         if len(value) >= self._near_value_bytes:
             near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
-        if old is None:
-            self._gc_freezer.freeze_if_due()
-        if self._lru.count:
-            self.cache.enforce_limits()
-        if self.changes.recording:
-            self.changes.notify()
+        table.after_change()
         return entry, visible is None
 
     def seed(self, items: Mapping[bytes, tuple[bytes, bytes]]) -> None:
@@ -481,6 +475,10 @@ class Store:
         """Returns the node ID of each shard of the counter `key`; an empty list if the key has no shards."""
         return self._counters.shards.owners_of(key)
 
+    def expect_fold(self, stamp: UnixMicros) -> None:
+        """Notes that this node has consented to a fold with this timestamp."""
+        self._counters.expect_fold(stamp)
+
     def plan_fold(self, key: bytes) -> tuple[bytes, bytes] | None:
         """Returns the (value, attributes) that can replace the counter's shards; None if the key can't be folded."""
         with self.lock:
@@ -539,8 +537,17 @@ class Store:
         return self._merger.merge(items)
 
     def fingerprint(self) -> int:
-        """Returns the root hash of the Merkle tree. Two stores with the same root hash hold the same entries."""
+        """Returns the root hash of the Merkle tree, after a short sweep. Stores with equal hashes are equal."""
         self._maintenance.refresh()
+        return self._table.merkle_tree.fingerprint(ROOT)
+
+    def refresh(self) -> None:
+        """Makes a short sweep, so that the Merkle tree can be compared with a peer's."""
+        self._maintenance.refresh()
+
+    def unswept_fingerprint(self) -> int:
+        """Returns the root hash of the entries as they are stored, expired ones included. Never takes long."""
+        self._maintenance.update_tree()
         return self._table.merkle_tree.fingerprint(ROOT)
 
     def child_hashes(self, subtree: int) -> tuple[int, ...]:
@@ -558,7 +565,7 @@ class Store:
 
     def recent_writes(self) -> list[bytes]:
         """Returns the keys last written on this node, the latest first. A key may be listed several times."""
-        return [*reversed(self._table.recent.copy())]
+        return self._table.recent.latest_first()
 
     def observe_time(self, latest: UnixMicros) -> bool:
         """Advances the clock past a peer's latest timestamp. Returns False instead if that is too far in the future.
@@ -575,12 +582,18 @@ class Store:
 
     @property
     def needs_sweep(self) -> bool:
-        """Whether expired or evicted entries await removal, in which case `fingerprint` and `items` may take long."""
+        """Whether expired or evicted entries await removal, in which case `fingerprint` and `items` sweep."""
         return self._maintenance.needs_sweep
 
+    @property
+    def has_sweep_backlog(self) -> bool:
+        """Whether the sweeper has more to remove than `fingerprint` would, so that equal maps have unequal hashes."""
+        return self._maintenance.has_backlog
+
     def remove_expired(self) -> None:
-        """Runs a sweep: expires values, drops tombstones that are no longer needed, and removes evicted entries."""
+        """Runs a sweep: expires values, drops tombstones that are no longer needed, and evicts what doesn't fit."""
         self._maintenance.sweep()
+        self.cache.make_room()
 
     def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
         """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.

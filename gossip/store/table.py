@@ -20,7 +20,6 @@ Invariants:
 import struct
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, fields
 from itertools import compress, islice
@@ -40,6 +39,7 @@ from gossip.store.merkle import (
     leaf_indexes,
 )
 from gossip.store.outbox import Outbox
+from gossip.store.recent import RecentKeys
 
 T = TypeVar("T")
 
@@ -58,9 +58,6 @@ LARGE_VALUE_BYTES = 4096
 
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
 """Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
-
-RECENT_WRITES = 10_000
-"""Number of recent local writes that are sent to peers first at shutdown."""
 
 ENTRY_OVERHEAD = 220
 """The most bytes of memory that an entry takes besides its key, value and attributes (`bench/memory.py`).
@@ -206,6 +203,8 @@ class Table:
         self.limits = limits
         self.max_entries, self.max_bytes = limits.entries, limits.store_bytes
         self.lock = threading.Lock()
+        self.read_mutex = threading.RLock()
+        """Clients hold this while they read, so its holder can change several entries as one. It precedes `lock`."""
         self._listeners = Listeners()
         self.entries = 0
         """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""
@@ -217,8 +216,7 @@ class Table:
         """Bytes of pub/sub entries that don't fit into pub/sub's memory quota, and so are included in `total_bytes`."""
         self.outbox = Outbox(self.lock)
         """The keys that were written here and have not been sent to peers yet."""
-        self.recent: deque[bytes] = deque(maxlen=RECENT_WRITES)
-        """The keys last written here, oldest first. At shutdown, there is no time to search the table for them."""
+        self.recent = RecentKeys()
         self.running_passes: set[object] = set()
         """The owners of the running passes: the `LruEvictor` and the `ClockRepair`, each while it has one."""
         self.merkle_tree = MerkleTree()

@@ -173,9 +173,10 @@ class AntiEntropy:
         """Merges the entries of a peer's request. Returns the reply and the result of the merge. Raises
         OtherCluster."""
         sender = message.sender
-        self._store.clock_repair.repair(sender.time)
         self._merge_watermarks(message)
         merged, is_stale = self._merge(message)
+        if message.opening:
+            self._store.refresh()
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
         if sender.node_id != self._store.node_id and sender.fingerprint == reply.sender.fingerprint:
@@ -283,6 +284,7 @@ class AntiEntropy:
     def opening_message(self) -> Message:
         """Returns the first message of an anti-entropy comparison, which describes the root of this node's Merkle
         tree."""
+        self._store.refresh()
         builder = self._builder(self._store.limits.peer_value_bytes)
         if self._name:
             builder.message.sender = builder.message.sender._replace(name=self._name, version=__version__)
@@ -334,7 +336,7 @@ class AntiEntropy:
             node_id=store.node_id,
             time=store.clock.wall(),
             latest_time=store.clock.latest,
-            fingerprint=store.fingerprint(),
+            fingerprint=store.unswept_fingerprint(),
             max_value_bytes=store.limits.peer_value_bytes,
             leaving=store.draining,
             starting=not self._bootstrap.is_ready,

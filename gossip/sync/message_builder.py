@@ -16,6 +16,7 @@ from itertools import islice
 from typing import TypeVar
 
 from gossip.store.entries.entry import Entry, entry_size
+from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.merkle import children, fingerprint, is_leaf
 from gossip.store.store import Store
 from gossip.sync.wire.codec import CHILD_HASHES_BYTES, ENTRY_BYTES, KEY_DIGEST_BYTES, KEY_VERSION_BYTES, WANT_BYTES
@@ -45,6 +46,7 @@ class MessageBuilder:
         self._max_value_bytes = max_value_bytes
         self._used_bytes = 0
         self._is_full = False
+        self._added_shards: set[bytes] = set()
 
     def answer(self, message: Message) -> None:
         """Adds to the reply being built what answers a peer's `message`: the entries that the peer asks for, and
@@ -137,9 +139,23 @@ class MessageBuilder:
         if len(entry.value or b"") > self._max_value_bytes:
             self.message.withheld += 1
             return True
+        if may_be_anchor(entry):
+            return self._add_counter(key)
+        if key in self._added_shards:
+            return True
         if not self._take_bytes(ENTRY_BYTES + entry_size(key, entry)):
             return False
         self.message.entries.append((key, entry))
+        return True
+
+    def _add_counter(self, key: bytes) -> bool:
+        """Adds a counter's anchor with its shards, because the peer would read an anchor alone as 0."""
+        with self._store.lock:
+            items = self._store.get_all_stored(self._store.entry_keys(key))
+        if not self._take_bytes(sum(ENTRY_BYTES + entry_size(*item) for item in items)):
+            return False
+        self.message.entries += items
+        self._added_shards.update(stored for stored, _ in items)
         return True
 
     def _add_want(self, key: bytes) -> None:

@@ -404,6 +404,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _acquire_input(self, size: int) -> None:
         """Blocks until `size` bytes are acquired for a large command from the memory budget that clients share."""
+        self._executor.await_room()
         try:
             self._input_share.acquire(size, self.server.limits.request_seconds)
         except Overloaded as error:

@@ -188,6 +188,9 @@ class _TokenCheckedFeed:
         self.ended = self._feed.ended
         return chunk
 
+    def sleep(self, wake: Callable[[], object]) -> bool:
+        return self._feed.sleep(wake)
+
     def close(self) -> None:
         self._feed.close()
 

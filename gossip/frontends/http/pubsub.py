@@ -183,6 +183,10 @@ class Subscription:
         self._keepalive_at = now + KEEPALIVE_SECONDS
         return _CONNECTED
 
+    def sleep(self, wake: Callable[[], object]) -> bool:
+        """Returns False, because other threads change a subscriber's deadline."""
+        return False
+
     def close(self) -> None:
         """Ends the subscriptions, and frees the unread messages."""
         self._broker.unsubscribe_all(self._names, self._receive)

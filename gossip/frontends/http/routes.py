@@ -46,6 +46,7 @@ from gossip.keyspace.effect import NONE
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.response import Headers, HttpError, Response
+from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.settings import DEFAULT_PEER_PORT
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.http_heads import EXCHANGE_PATH
@@ -258,14 +259,21 @@ def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
     return covered == int(match[2]) and body_length in (covered, None)
 
 
+def _may_be_large(head: RequestHead) -> bool:
+    return head.framing.chunked or (head.framing.length or 0) > SMALL_BODY_BYTES
+
+
 def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Response]:
     """Returns the function that calls a route's handler, and turns the refusals of the executor into HTTP errors."""
     handler, is_slow = route.endpoint, route.is_slow or route.streams
+    takes_values = route.body in (value_limit, json_limit, records_limit)
 
     def answer(request: Request) -> Response:
         try:
             if is_slow and (is_slow is True or is_slow(request.head)):
                 services.executor.replica_for(NONE, is_slow=True)
+            if takes_values and services.store.cache.is_overfull and _may_be_large(request.head):
+                services.executor.await_room()
             return handler(services, request)
         except WriteRefused as error:
             raise refusal_error(services.store, error) from None

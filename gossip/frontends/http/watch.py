@@ -3,8 +3,11 @@
 `gossip.frontends.http.formats.events` encodes the events, and `gossip.net.http.streaming` sends them.
 """
 
-from gossip.frontends.http.formats.events import EventEncoder, WatchFilter
+from collections.abc import Callable
+
+from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_seconds
+from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.executor import Executor
 from gossip.net.http.request import Request
@@ -58,6 +61,9 @@ class Watcher:
         self._executor = executor
         self.deadline = self._keepalive_at
         self.ended = False
+        self._is_asleep = False
+        self._wake_stream: Callable[[], object] | None = None
+        """None until the watcher first sleeps, and so subscribes."""
 
     def next_chunk(self, now: float) -> bytes:
         """Returns the watcher's new events. A new or long idle watcher gets a comment with the event ID to resume from.
@@ -65,6 +71,8 @@ class Watcher:
         `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
         event makes clients read the whole map.
         """
+        if self._is_asleep:  # until its deadline
+            self._is_asleep, self.last = False, self.events.until
         encoded, is_bootstrapping = b"", self._executor.read_delay_reason() is not None
         if not is_bootstrapping:
             encoded, self.last = self.events.since(self.last, self._filter)
@@ -78,8 +86,25 @@ class Watcher:
         )
         return encoded
 
+    def sleep(self, wake: Callable[[], object]) -> bool:
+        """Lets the watcher sleep if it has seen all changes. Returns whether it does."""
+        if self.last != self.events.until:
+            return False
+        if self._wake_stream is None:
+            self.events.subscribe(self._filter, self._wake)
+        self._is_asleep, self._wake_stream = True, wake
+        return True
+
+    def _wake(self, number: int) -> None:
+        if self._is_asleep and self._wake_stream:
+            self._is_asleep, self.last = False, number
+            self._wake_stream()
+
     def close(self) -> None:
-        """Does nothing, because a watcher holds no resources that need releasing."""
+        """Ends the watcher's subscription."""
+        if self._wake_stream:
+            self._wake_stream = None
+            self.events.unsubscribe(self._filter, self._wake)
 
 
 def watch(services: ApiServices, request: Request) -> Response:

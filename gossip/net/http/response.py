@@ -124,6 +124,10 @@ class Feed(Protocol):
         Called once the previous chunk is sent. `now` is the time in seconds on the monotonic clock.
         """
 
+    def sleep(self, wake: Callable[[], object]) -> bool:
+        """Is called when the feed has no chunk. If it returns True, the feed is asked again only at its deadline, or
+        after it has called `wake` on the streaming thread."""
+
     def close(self) -> None:
         """Releases the resources of this source of a streamed body, after the stream has ended."""
 

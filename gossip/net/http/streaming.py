@@ -203,6 +203,10 @@ class Streamer:
         self._thread: threading.Thread | None = None
         self._stopping = False
         self._streams: dict[Stream, None] = {}
+        self._awake: dict[Stream, None] = {}
+        """The streams whose feeds don't sleep. Only these cost time in each pass."""
+        self._alarm_at = _NEVER
+        """No sleeping feed has an earlier deadline."""
         self._collect_at = _NEVER
 
     @property
@@ -299,7 +303,9 @@ class Streamer:
             self._collect_at = _NEVER
             if self._streams:
                 self._collect()
-        for stream in [*self._streams]:
+        if now >= self._alarm_at:
+            self._wake_overdue(now)
+        for stream in [*self._awake]:
             if stream.queue and stream.queue.is_evicted:
                 log.warning(self._messages.evicted)
                 self._disconnect(stream)
@@ -310,11 +316,19 @@ class Streamer:
                 log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
                 self._disconnect(stream)
 
+    def _wake_overdue(self, now: float) -> None:
+        self._awake.update((stream, None) for stream in self._streams if now >= stream.feed.deadline)
+        deadlines = (stream.feed.deadline for stream in self._streams if stream not in self._awake)
+        self._alarm_at = min(deadlines, default=_NEVER)
+
+    def _wake_stream(self, stream: Stream) -> None:
+        self._awake[stream] = None
+
     def _seconds_to_wait(self, now: float) -> float | None:
         deadlines = (
-            stream.last_progress + self._timeout if stream.unsent else stream.feed.deadline for stream in self._streams
+            stream.last_progress + self._timeout if stream.unsent else stream.feed.deadline for stream in self._awake
         )
-        deadline = min(self._collect_at, min(deadlines, default=_NEVER))
+        deadline = min(self._collect_at, self._alarm_at, min(deadlines, default=_NEVER))
         return None if deadline == _NEVER else max(0.0, deadline - now)
 
     def _handle_wake(self, now: float) -> None:
@@ -333,6 +347,7 @@ class Streamer:
         if stream not in self._streams:
             # The client was disconnected after the selector had reported its socket as ready.
             return
+        self._awake[stream] = None
         try:
             while stream.send(now):
                 if stream.feed.ended:
@@ -341,6 +356,9 @@ class Streamer:
                     return
                 chunk = stream.feed.next_chunk(now)
                 if not chunk:
+                    if stream.feed.sleep(partial(self._wake_stream, stream)):
+                        del self._awake[stream]
+                        self._alarm_at = min(self._alarm_at, stream.feed.deadline)
                     break
                 if stream.feed.ended:
                     # Stop counting this stream towards the limit on open streams before the client sees its end,
@@ -394,6 +412,7 @@ class Streamer:
     def _remove(self, stream: Stream) -> None:
         stream.unregister(self._selector)
         self._streams.pop(stream, None)
+        self._awake.pop(stream, None)
         stream.clear()
         stream.feed.close()
         self._uncount(stream)

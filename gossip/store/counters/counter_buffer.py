@@ -22,11 +22,12 @@ from gossip.store.counters.pn_counter import (
     decode_shard,
     encode_shard,
     follow_ttl_change,
+    is_fold,
     is_orphan,
     superseded_shard,
 )
 from gossip.store.counters.rate_limits import RateLimits, SharedHits
-from gossip.store.entries.entry import INTERNAL, NEVER, Entry, has_value, newest
+from gossip.store.entries.entry import INTERNAL, NEVER, Entry, has_value, newest, write_of
 from gossip.store.entries.tombstone_rules import add_shadowed_expiry
 from gossip.store.table import Table
 
@@ -58,6 +59,8 @@ class CounterBuffer:
         """The keys of counters that may still have superseded shards, which the next sweep turns into tombstones."""
         self._dirty: dict[bytes, _MakeEntry] = {}
         """The internal keys of dirty shards and hits, each with the function that makes the entry."""
+        self._unfolded_until = table.clock.wall()
+        """No fold with an earlier timestamp includes an increment of this node."""
         self._is_rebasing = False
         """Whether shards are being rebased. Guards against recursion, because storing a shard would start it again."""
 
@@ -169,6 +172,8 @@ class CounterBuffer:
         if plain.value is None:
             self._drop_evicted_shards(name, plain)
         superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
+        own_key = self.shards.own_key(COUNTER, name) if superseded else b""
+        own = self.shards.shards_of(name)[own_key] if own_key in superseded else None
         for key, shard_entry in table.find_all(superseded):
             table.set(key, superseded_shard(shard_entry, plain))
         # This write or delete has discarded a counter's increments. A partitioned node may still have them and add
@@ -181,6 +186,21 @@ class CounterBuffer:
             self.unreconciled.add(name)
         else:
             self.unreconciled.discard(name)
+        if own and is_fold(plain) and write_of(plain)[0] < self._unfolded_until:
+            self._add_again(name, own_key, own)
+
+    def _add_again(self, name: bytes, own_key: bytes, own: CounterShard) -> None:
+        """Moves this node's shard onto a fold from before the node's start, which it lacked as it had started alone."""
+        table = self._table
+        if 0 < own.expiry <= table.clock.wall():
+            return
+        expiry = own.expiry if own.expiry and not own.is_bound else None
+        if planned := self.shards.plan_increment(name, own_key, own.amount, expiry, table.find(name), own.persistent):
+            table.set_and_replicate(own_key, encode_shard(planned[0]))
+
+    def expect_fold(self, stamp: UnixMicros) -> None:
+        """Notes that folds from this timestamp on may include this node's increments, whatever its clock says."""
+        self._unfolded_until = min(self._unfolded_until, stamp)
 
     def _drop_evicted_shards(self, name: bytes, tombstone: Entry) -> None:
         """Removes the shards whose base was evicted and has left `tombstone`, as when a peer's copy arrives too late.

@@ -31,6 +31,7 @@ Invariants:
 - Folds: a *fold* writes a counter's total as its plain entry, with the origin `FOLD_ORIGIN` (see
   `gossip.atomic.folding`). The shards that a fold supersedes leave no tombstones, which would pile up with each
   replaced pod. All nodes have taken part in the fold, and the plain entry supersedes a late copy of a shard as well.
+  A node that learns of a fold from before its own start adds its shard's amount again.
 
 To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
 that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.

@@ -12,7 +12,8 @@ Invariants, which hold on nodes of all releases:
 - Deterministic: nodes that revise the same entry reach the same position, and the later expiry then wins.
 """
 
-from gossip.store.entries.entry import MAX_ORIGIN, MAX_REVISION, REVISED_SEED_TIME, SEED_TIME, WriteId
+from gossip.store.entries.attributes import has_revision
+from gossip.store.entries.entry import MAX_ORIGIN, MAX_REVISION, REVISED_SEED_TIME, SEED_TIME, Entry, WriteId
 
 ANCHOR_VALUE = b"0"
 """The value of an anchor, which leaves the counter's total unchanged."""
@@ -51,3 +52,8 @@ def _position(write: WriteId) -> int:
     """Returns the position of the entry with this (timestamp, node ID)."""
     stamp, origin = write
     return (stamp if stamp > SEED_TIME else REVISED_SEED_TIME) * _POSITIONS_PER_STAMP + origin
+
+
+def may_be_anchor(entry: Entry) -> bool:
+    """Returns whether an entry is a counter's anchor, or else a 0 whose TTL was changed, which looks the same."""
+    return entry.value == ANCHOR_VALUE and has_revision(entry.attributes)

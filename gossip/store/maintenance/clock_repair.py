@@ -60,6 +60,7 @@ class ClockRepair:
             self._counters.flush()
             clock.set_back(set_back)
             self._evictor.on_clock_set_back()
+            self._counters.expect_fold(0)
             self._set_back, self._latest_known = set_back, latest_known
             table.running_passes.add(self)
         try:

@@ -5,6 +5,7 @@ Invariants:
 - Short critical sections: every method takes the store's lock itself, for one batch of entries at a time.
 - Fresh comparisons: before the store is compared with a peer's, buffered counters are written and expired values are
   removed. Otherwise two nodes with the same map would have different Merkle trees.
+- Only the sweeper sweeps long: a sync and a report make a short sweep, and a push, a ping and a vote make none.
 """
 
 import itertools
@@ -21,10 +22,9 @@ from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
-MAX_FLUSHED = 1_000
-"""Maximum number of flushed entries that a node removes before it compares its Merkle tree with a peer's. That takes a
-few milliseconds. Any that remain make the trees differ although clients see the same data, which only wastes some
-work."""
+SHORT_SWEEP_BATCHES = 10
+"""The most batches that a node removes before it compares its Merkle tree with a peer's, in some tens of milliseconds.
+Entries that remain make the trees differ although clients see the same data, which only wastes some work."""
 
 
 class Maintenance:
@@ -35,17 +35,19 @@ class Maintenance:
         self._counters = counters
         self._expiry = expiry
         self._evictor = evictor
+        self.has_backlog = False
+        """Whether a sweep has found more to remove than a short one does, and no sweep has finished since."""
 
     @property
     def needs_sweep(self) -> bool:
         """Whether the store may still hold entries that have expired or were evicted. Needs no lock."""
         return self._expiry.is_due(self._table.clock.wall()) or self._evictor.is_due()
 
-    def sweep(self, max_flushed: float = math.inf) -> None:
+    def sweep(self, max_batches: float = math.inf) -> None:
         """Expires values, drops tombstones that are no longer needed, and removes evicted and flushed cache entries.
 
-        While the whole cache is being flushed, stops after about `max_flushed` entries. Also updates the Merkle tree,
-        which frees the replaced values that were waiting to be hashed.
+        Stops after `max_batches`. Also updates the Merkle tree, which frees the replaced values that were waiting to be
+        hashed.
         """
         table, expiry, evictor, now = self._table, self._expiry, self._evictor, self._table.clock.wall()
         for batches in itertools.count(1):
@@ -53,13 +55,16 @@ class Maintenance:
                 # Write the dirty shards first, because they may extend a counter's TTL.
                 self._counters.flush()
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.tombstones.advance_gc_watermark(now):
+                    self.has_backlog = False
                     break
                 if evictor.is_due():
                     evictor.remove_due(LOCK_BATCH_SIZE)
                 expiry.remove_due(now)
             table.after_change()
             time.sleep(0)
-            if evictor.is_flushing and batches * LOCK_BATCH_SIZE >= max_flushed:
+            if batches >= SHORT_SWEEP_BATCHES:
+                self.has_backlog = True
+            if batches >= max_batches:
                 break
         for name in [*self._counters.unreconciled]:
             with table.lock:
@@ -70,20 +75,27 @@ class Maintenance:
             table.clock.check(2 * table.limits.skew_micros)
         table.after_change()
 
-    def refresh(self) -> None:
-        """Updates the Merkle tree, after writing dirty shards and expiring values."""
+    def update_tree(self) -> None:
+        """Updates the Merkle tree, after writing dirty shards."""
         self._counters.lock_and_flush()
-        if self.needs_sweep:
-            self.sweep(MAX_FLUSHED)
         self._table.sync_merkle_tree()
 
+    def refresh(self) -> None:
+        """Updates the Merkle tree, after a short sweep."""
+        if self.needs_sweep:
+            self.sweep(SHORT_SWEEP_BATCHES)
+        self.update_tree()
+
     def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
-        """Removes expired values, then yields (key, entry) for a Merkle subtree, leaving out flushed cache entries.
+        """Yields (key, entry) for a Merkle subtree, without flushed cache entries. Makes a short sweep for the root.
 
         The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
         """
         table, evictor = self._table, self._evictor
-        self.refresh()
+        if subtree == ROOT:
+            self.refresh()
+        else:
+            self.update_tree()
         for index in table.occupied_leaves(subtree, first):
             with table.lock:
                 items = table.leaf_items(index)

@@ -10,6 +10,8 @@ Invariants:
 - Shared watermark: a full node raises the watermark entry by entry. Nodes exchange their watermarks, and all adopt the
   highest. Expired values are removed before any entry is evicted, and tombstones are dropped early instead of
   displacing values.
+- Short delays: a change evicts about as much as it has added, up to a limit. The store is then *overfull* until the
+  sweeper, or the writer of the next large value, calls `make_room`.
 - Promotion: an entry's last use is its write, or a later time in its attributes. Only the node that served a read knows
   of the read (see `gossip.store.retention.lru_index`). When the entry nears eviction, that node *promotes* it: it sets
   the last use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two
@@ -57,6 +59,12 @@ MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.05, 1.0
 MAX_EVICTED_AT_ONCE = 10
 """A write to a full cache evicts 1 % of the entries, up to this number, so that the next writes need not evict."""
 
+MAX_EVICTED_PER_CHANGE = 200
+"""The most entries that a change evicts, in some milliseconds. A large value may displace many more."""
+
+MAX_OVERFILL = 1.5
+"""The fill above which a change evicts without that limit, because values arrive faster than `make_room` works."""
+
 FLUSH_MICROS = 100
 """Tells a peer's flush from its eviction, which both raise the watermark. A watermark this close to the peer's latest
 timestamp means a flush, because eviction never reaches such fresh entries. A flush that is reported later is recognized
@@ -102,6 +110,10 @@ class LruEvictor:
         a read that peers don't know of yet doesn't save an entry."""
         self.is_flushing = False
         """Whether flushed entries may still be stored, so that reads must filter them out."""
+        self.is_overfull = False
+        """Whether the latest change has left work for `make_room`."""
+        self._fill_left = 1.0
+        """The fill at which the latest change has stopped evicting; at least 1."""
         self._watermark_heard_at: MonotonicMicros = 0
         """When a peer last reported its watermark; 0 without peers."""
         self._peer_flush: Entry | None = None
@@ -139,7 +151,7 @@ class LruEvictor:
     # Evicting
 
     def enforce_limits(self) -> None:
-        """Evicts entries and drops tombstones early until one more entry fits. Call this after each change.
+        """Evicts some entries and drops some tombstones early, so that one more entry fits. Call it after each change.
 
         Takes the lock itself, for one batch at a time.
         """
@@ -155,11 +167,33 @@ class LruEvictor:
                 with table.lock:
                     self._continue_promotion_pass(fill)
                 fill = self._capacity.fill()  # an entry's first promotion makes it a few bytes longer
-            while fill >= 1 and self._must_evict():
-                with table.lock:
-                    if not self._expiry.expire_early():
-                        self._evict_oldest()
-        self._expiry.shed_tombstones()
+            if fill >= self._fill_left:
+                self._evict_below(self._fill_left)
+                fill = self._capacity.fill()
+            self._fill_left = min(max(1.0, fill), MAX_OVERFILL)
+            if fill >= 1 and self._must_evict():
+                self.is_overfull = True  # tombstones may fit again once the values do
+                return
+        self.is_overfull = not self._expiry.shed_tombstones()
+
+    def make_room(self) -> None:
+        """Does what `enforce_limits` has left undone. May take seconds. Takes the lock itself, in batches."""
+        while self.is_overfull:
+            self.is_overfull = False
+            self._evict_below(1.0)
+            self._table.after_change()
+            time.sleep(0)
+
+    def _evict_below(self, target: float) -> None:
+        """Evicts until the fill is below `target`, or up to `MAX_EVICTED_PER_CHANGE`. Takes the lock itself."""
+        budget = MAX_EVICTED_PER_CHANGE
+        while self._capacity.fill() >= (target if budget > 0 else MAX_OVERFILL) and self._must_evict():
+            with self._table.lock:
+                if self._expiry.expire_early():
+                    budget -= LOCK_BATCH_SIZE
+                else:
+                    self._evict_oldest()
+                    budget -= MAX_EVICTED_AT_ONCE
 
     def _must_evict(self) -> bool:
         if not self._lru.count or not self._lru.may_evict:

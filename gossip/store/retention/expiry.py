@@ -17,6 +17,9 @@ from gossip.store.retention.time_index import ExpiryQueue
 from gossip.store.retention.tombstones import Pool, Tombstones, encode_watermark
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
+MAX_SHED_BATCHES = 2
+"""The most batches of tombstones that a change sheds. That is more than one batch of changes can add."""
+
 
 class Expiry:
     """Expires values and drops tombstones. Methods need the store's lock held, unless they say otherwise."""
@@ -94,17 +97,22 @@ class Expiry:
         else:
             self._table.drop(key, old)
 
-    def shed_tombstones(self) -> None:
-        """Sheds the oldest tombstones until the rest fit into the store, down to each pool's minimum.
+    def shed_tombstones(self) -> bool:
+        """Sheds some of the oldest tombstones if they don't fit into the store, down to each pool's minimum.
 
-        Takes the lock itself.
+        Returns False if more must go. Takes the lock itself.
         """
+        batches = 0
         for pool in self.tombstones.pools:
             while pool.exceeds_minimum() and not self._capacity.tombstones_fit():
+                if batches == MAX_SHED_BATCHES:
+                    return False
+                batches += 1
                 with self._table.lock:
                     if not self._drop_shed() and not self._raise_watermark(pool):
                         break
                     self._drop_shed()
+        return True
 
     def _raise_watermark(self, pool: Pool) -> bool:
         """Raises the pool's watermark over one more batch of its oldest tombstones. Returns whether it rose."""
@@ -173,7 +181,8 @@ class Expiry:
                     table.set(key, _reset_age(old, now))
 
         with table.lock:
-            keys = tombstones.collected_early(gc_watermark, now)
+            # A tombstone is no older than its timestamp, so a node that has synced lately has none to spare.
+            keys = tombstones.collected_early(gc_watermark, now) if gc_watermark > synced_until else []
         table.in_batches(keys, spare_unsynced)
         with table.lock:
             tombstones.adopt(gc_watermark, legacy_until, now)

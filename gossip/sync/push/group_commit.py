@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from gossip.address import Address
-from gossip.store.outbox import BATCH_KEYS, Outbox
+from gossip.store.outbox import GROUP_KEYS, Outbox
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS
@@ -121,10 +121,10 @@ class GroupCommit:
         return self._retry_at if self._groups else math.inf
 
     def _take_submitted(self) -> Iterable[list[PendingWrite]]:
-        """Dequeues writes until they have `BATCH_KEYS` keys, a full batch. Returns them grouped by required acks."""
+        """Dequeues writes until they have `GROUP_KEYS` keys, a full batch. Returns them grouped by required acks."""
         by_wanted: dict[WaitSetting, list[PendingWrite]] = {}
         keys = 0
-        while self._submitted and keys < BATCH_KEYS:
+        while self._submitted and keys < GROUP_KEYS:
             write = self._submitted.popleft()
             by_wanted.setdefault(write.wanted, []).append(write)
             keys += len(write.keys)

@@ -24,7 +24,7 @@ from functools import partial
 from gossip.clock import MonotonicSeconds
 from gossip.metrics import Metrics
 from gossip.pubsub.bridge import Bridge
-from gossip.store.outbox import BATCH_KEYS, BULK_KEYS
+from gossip.store.outbox import BATCH_KEYS, BULK_KEYS, GROUP_KEYS
 from gossip.store.store import Store
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership import Membership
@@ -68,8 +68,8 @@ BULK_SECONDS = 2.0
 """Seconds for which a bulk load is assumed to go on after a push that announces more pushes."""
 
 MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES = 16, 64 * 1024
-"""Limits on the number and the bytes of broadcasts that wait for acks; at either limit, no further broadcast starts.
-This node's own broadcasts and those that it relays are counted separately."""
+"""Limits on the number and the bytes of broadcasts that wait for acks; at either, or at `BATCH_KEYS` entries, no
+further one starts. This node's own broadcasts and those that it relays are counted separately."""
 
 MAX_QUEUED_RELAYS, MAX_QUEUED_RELAY_BYTES = 100, 4 * 2**20
 """Limits on peers' pushes that wait to be relayed: their number, and the bytes of memory for their keys. A single push
@@ -103,7 +103,8 @@ def push_timeout(peer: Member) -> float:
 def _has_capacity(in_flight: set[_Broadcast]) -> bool:
     messages = [broadcast.deliveries[0].message for broadcast in in_flight if broadcast.deliveries]
     size = sum(len(message.encoded) or entries_bytes(message.entries) for message in messages)
-    return len(in_flight) < MAX_IN_FLIGHT and size < MAX_IN_FLIGHT_BYTES
+    entries = sum(len(message.entries) for message in messages)  # a write that waits for acks queues behind them
+    return len(in_flight) < MAX_IN_FLIGHT and size < MAX_IN_FLIGHT_BYTES and entries < BATCH_KEYS
 
 
 class Pusher:
@@ -281,7 +282,7 @@ class Pusher:
             self._on_own_end(earlier, barrier)
             self._start_own(self._bridge.write_sealed())
 
-        steps = self._broadcaster.deliver(earlier, more=len(earlier) > BATCH_KEYS, fanout=self._direct_fanout)
+        steps = self._broadcaster.deliver(earlier, more=len(earlier) > GROUP_KEYS, fanout=self._direct_fanout)
         self._barrier = _Broadcast(steps, publish)
         self._advance(self._barrier)
 
@@ -291,7 +292,7 @@ class Pusher:
         return MAX_LINKS if self._broadcaster.fanout and len(self._peers.push_targets()) <= MAX_LINKS else None
 
     def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
-        if len(keys) > BATCH_KEYS:
+        if len(keys) > GROUP_KEYS:
             return False
         size = entries_bytes(self._store.get_all_stored(keys))
         # Only half of a message's size limit is used, as clients may write larger values to `keys` before the push.
@@ -343,7 +344,8 @@ class Pusher:
         if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
             return True
         message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
-        is_large = message.truncated or not 0 < len(message.encoded) <= MAX_IN_FLIGHT_BYTES // (MAX_IN_FLIGHT // 2)
+        share = max(len(message.encoded) / MAX_IN_FLIGHT_BYTES, len(message.entries) / BATCH_KEYS)
+        is_large = message.truncated or not message.encoded or share > 2 / MAX_IN_FLIGHT
         return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
 
     def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:

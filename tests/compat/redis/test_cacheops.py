@@ -54,7 +54,6 @@ def test_filter_on_null_is_cached_and_invalidated(servers: Servers, tmp_path: Pa
 
 
 @pytest.mark.release
-@pytest.mark.alone  # the peers must store thousands of deletes before the deadline for their acks
 def test_one_write_invalidates_many_cached_queries(servers: Servers, tmp_path: Path, is_full_run: bool) -> None:
     count = 8000 if is_full_run else 1100
     with running_pods(servers, tmp_path) as pods, connected(servers.ports[2]) as client:

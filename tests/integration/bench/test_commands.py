@@ -22,7 +22,7 @@ TINY_RUNS = {
     "messages": ["--nodes=2", "--rates=100", "--seconds=0.2"],
     "watchers": ["--watchers=2", "--rate=100", "--seconds=0.5"],
     "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
-    "delays": ["--keys=2000"],
+    "delays": ["--keys=2000", "export", "GET"],
     "bootstrap": ["--entries=1000"],
     "anti-entropy": ["--sizes=1000"],
     "rollout": ["--seconds=0.2"],

@@ -229,7 +229,7 @@ def test_slow_transaction_that_does_not_wait_loses_no_increment_to_a_fold():
 
 
 def test_increment_that_has_stopped_waiting_for_other_commands_still_waits_for_a_fold(monkeypatch):
-    monkeypatch.setattr(atomic, "FALLBACK_SECONDS", 0)
+    monkeypatch.setattr(atomic, "WAIT_FOR_KEYS_SECONDS", 0)
     cluster, clients = Cluster(2), []
     leave_shards(cluster, range(11, 15))
 

@@ -13,7 +13,7 @@ from gossip.keyspace.isolation import KeyLocks
     ids=["read during a long read", "write during a long read", "read during a long write"],
 )
 def test_only_reads_pass_a_long_read(is_read_only, wait, passes) -> None:
-    locks, passed = KeyLocks(), threading.Event()
+    locks, passed = KeyLocks(threading.RLock()), threading.Event()
 
     def operate() -> None:
         with locks.mutex:

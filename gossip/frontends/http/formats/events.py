@@ -2,6 +2,7 @@
 
 - Encode once: each change is encoded once for all watchers, and each page of changes once for all watchers with the
   same key filter.
+- Cost by concern: a watcher that has seen all changes *sleeps*. A change wakes only the watchers of its key.
 - Same cut-off: in each pass of the streaming thread, all watchers are served up to the same change, so that they can
   share pages.
 - Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
@@ -10,11 +11,12 @@
 import io
 import json
 import re
-from typing import NamedTuple
+from collections.abc import Callable
 
 from gossip.bounded import BoundedDict
 from gossip.frontends.http.formats.encoding import write_entry
-from gossip.store.changes import MAX_CHANGE_BYTES, Change
+from gossip.frontends.http.formats.watch_filters import FilterIndex, WatchFilter
+from gossip.store.changes import MAX_CHANGE_BYTES, MAX_CHANGES, Change
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, write_of
 from gossip.store.store import Store
@@ -33,18 +35,8 @@ The whole change log fits, unless its JSON takes more than twice the size of the
 _EVENT_ID = re.compile(r"([0-9a-f]{16})-([0-9]{1,18})")
 
 
-class WatchFilter(NamedTuple):
-    """The exact keys and the key prefixes that a client watches. An empty filter includes all keys."""
-
-    keys: frozenset[bytes] = frozenset()
-    prefixes: tuple[bytes, ...] = ()
-
-    def includes(self, key: bytes) -> bool:
-        """Returns whether the client watches `key`."""
-        return key in self.keys or key.startswith(self.prefixes) or self == _ALL_KEYS
-
-
-_ALL_KEYS = WatchFilter()
+Wake = Callable[[int], object]
+"""Wakes a sleeping watcher. It gets a sequence number up to which no change concerns the watcher."""
 
 
 class EventEncoder:
@@ -53,7 +45,13 @@ class EventEncoder:
     def __init__(self, store: Store) -> None:
         self._store = store
         self._changes = store.changes
-        self._until = 0
+        self._index = FilterIndex()
+        self._watchers: dict[WatchFilter, set[Wake]] = {}
+        self._turn_began = 0
+        """What `until` was before this pass of the streaming thread."""
+        self._matches: dict[WatchFilter, list[Change]] = {}
+        """For the filters that a change of this pass concerns: those changes, or the first page and one more."""
+        self.until = 0
         """The sequence number of the newest map change that watchers may be sent. It stays fixed during each pass of
         the streaming thread over the watchers, so that they can share the encoded events."""
         self._pages: BoundedDict[tuple[int, WatchFilter], tuple[bytes, int] | None] = BoundedDict(_CACHED_PAGES)
@@ -72,8 +70,34 @@ class EventEncoder:
         The streaming thread calls this method before each pass over its clients.
         """
         self._store.flush_counters()
-        self._until = self._changes.wake_after_latest()
+        self._turn_began, self.until = self.until, self._changes.wake_after_latest()
         self._clear_cache()
+        self._matches = {}
+        if self._watchers:
+            self._wake_watchers()
+
+    def _wake_watchers(self) -> None:
+        changes = self._changes.since(self._turn_began, self.until, MAX_CHANGES)
+        for change in changes or ():
+            for filter in self._index.matching(client_key(change.key)):
+                if len(matches := self._matches.setdefault(filter, [])) <= _PAGE_CHANGES:
+                    matches.append(change)
+        for filter in self._watchers if changes is None else self._matches:
+            for wake in self._watchers[filter]:
+                wake(self._turn_began)
+
+    def subscribe(self, filter: WatchFilter, wake: Wake) -> None:
+        """Has `wake` called in each further pass with a change that `filter` includes, or with a gap in the log."""
+        if filter not in self._watchers:
+            self._index.add(filter)
+        self._watchers.setdefault(filter, set()).add(wake)
+
+    def unsubscribe(self, filter: WatchFilter, wake: Wake) -> None:
+        """Undoes `subscribe`."""
+        self._watchers[filter].remove(wake)
+        if not self._watchers[filter]:
+            del self._watchers[filter]
+            self._index.remove(filter)
 
     def parse_id(self, id: str) -> int | None:
         """Returns the change's sequence number in an event ID; None if the ID is malformed or from another process."""
@@ -97,7 +121,7 @@ class EventEncoder:
             if encoded or reached == number:
                 return page
             number = reached
-        return self.encode(self._until, "reset", {}), self._until
+        return self.encode(self.until, "reset", {}), self.until
 
     def keepalive(self, number: int | None) -> bytes:
         """Returns a server-sent events comment that keeps an idle stream open.
@@ -113,7 +137,9 @@ class EventEncoder:
         Returns the events and the last sequence number that they cover; None if the change log no longer reaches back
         to `number`. Of several changes of one key in a batch, only the last becomes an event.
         """
-        changes = self._changes.since(number, self._until, _PAGE_CHANGES)
+        changes = self._matches.get(filter) if number == self._turn_began else None
+        has_all_matches = changes is not None and len(changes) <= _PAGE_CHANGES
+        changes = changes or self._changes.since(number, self.until, _PAGE_CHANGES)
         if changes is None:
             return None
         last = {client_key(change.key): change.number for change in changes}
@@ -131,6 +157,8 @@ class EventEncoder:
                     break
                 events.append(event)
             number = change.number
+        else:
+            number = self.until if has_all_matches else number
         # A large server-sent event is alone in its batch, so `join` returns the event without copying it.
         return b"".join(events), number
 

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from gossip.clock import MICROS
-from gossip.frontends.http.formats.events import PAGE_BYTES, EventEncoder, WatchFilter
+from gossip.frontends.http.formats.events import PAGE_BYTES, EventEncoder
+from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.store.counters.pn_counter import COUNTER, shard_key_of
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry

@@ -35,6 +35,9 @@ class FakeFeed:
         self.ended = self.ends and len(self.chunks) == 1
         return self.chunks.pop(0)
 
+    def sleep(self, wake) -> bool:
+        return False
+
     def close(self) -> None:
         self.is_closed = True
 

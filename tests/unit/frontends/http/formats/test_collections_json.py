@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from gossip.frontends.http.formats.events import WatchFilter
+from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import HASH, SET
