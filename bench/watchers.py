@@ -8,6 +8,7 @@ import selectors
 import socket
 import subprocess
 import time
+from contextlib import ExitStack
 from statistics import median
 
 from bench.common import PacedWrites, argument_parser, child_command, percentile_99, print_target_head, print_target_row
@@ -18,6 +19,24 @@ from tests.support.probes import KIB, resident
 
 MAX_KIB_PER_WATCHER = 100.0
 MAX_GET_P99_MS = 10.0
+MAX_COST_OF_OTHER_KEYS = 1.5
+
+
+def measure_other_keys(watchers: int, per_second: float, seconds: float) -> None:
+    """Prints the CPU of a node at which many clients watch keys that nobody writes, relative to one such client."""
+    with ExitStack() as stack:
+        nodes = [stack.enter_context(RunningNode()) for _ in range(2)]
+        for node, count in zip(nodes, (1, watchers), strict=True):
+            for number in range(count):
+                connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.client_port)))
+                connection.sendall(b"GET /watch?k=user:%d HTTP/1.1\r\nHost: localhost\r\n\r\n" % number)
+                connection.recv(65536)
+        before = [cpu_seconds(node.process.pid) for node in nodes]
+        with PacedWrites(Client(nodes[0]), per_second), PacedWrites(Client(nodes[1]), per_second):
+            time.sleep(seconds)
+        one, many = (cpu_seconds(node.process.pid) - cpu for node, cpu in zip(nodes, before, strict=True))
+    label = f"CPU with {watchers} watchers of other keys, relative to one"
+    print_target_row(label, many / one, "times", MAX_COST_OF_OTHER_KEYS, digits=2)
 
 
 def watch(port: int, count: int) -> None:
@@ -73,6 +92,7 @@ def main(arguments: list[str]) -> None:
         watch(*options.watch)
         return
     print_target_head()
+    measure_other_keys(options.watchers, options.rate, options.seconds)
     with RunningNode() as node:
         measure_reads(node, "no watchers", options.rate, options.seconds, at_most=None)
     with RunningNode() as node:

@@ -10,7 +10,7 @@ each node, which is part of its vote. A node consents if all of these hold; node
 - It will accept the fold's timestamp.
 - It will increment none of the folded counters before the commit or the end of the lease.
 
-Two races can still lose increments: see "Races with a fold" in `docs/guarantees.md`. `docs/architecture.md` says why
+Rare races can still lose increments: see "Races with a fold" in `docs/races.md`. `docs/architecture.md` says why
 moving the shards instead is less safe.
 
 Invariants:

@@ -19,14 +19,14 @@ from itertools import chain
 BULK_KEYS = 100
 """This many keys, written together or queued together, are a bulk load. Other writes are sent to peers first."""
 
-BATCH_KEYS = 200
+BATCH_KEYS = 150
 """Keys of a bulk load that are sent to peers at a time. A peer merges them in some milliseconds, while other writes
-wait behind them."""
+wait behind them. With a few further writes, the message is still small enough for the peer's event loop."""
 
 GROUP_KEYS = 2_000
 """The most keys of clients' writes that are sent together, and share one wait for acks."""
 
-MAX_FULL_BATCHES = 10_000
+MAX_FULL_BATCHES = 13_000
 """Limit on the batches, usually of `BATCH_KEYS` each, that wait for replication. They take about 16 MB at most, as they
 only refer to the store's keys. A key that has left the store meanwhile takes its own bytes in addition."""
 
@@ -86,29 +86,37 @@ class Outbox:
 
     def claim(self, keys: Collection[bytes]) -> None:
         """Claims these keys for their writer. The caller must later `discard` or `release` them."""
+        if len(keys) >= BULK_KEYS:
+            self._claim_bulk({*keys})
+            return
         with self._lock:
-            for key in keys:
-                if key in self._latest:
-                    del self._latest[key]
-                    self._claimed[key] = None
-            if len(keys) >= BULK_KEYS and self._full_batches:
-                self._claim_from_full_batches({*keys})
+            self._claim_latest(keys)
 
-    def _claim_from_full_batches(self, keys: set[bytes]) -> None:
-        batches = [*self._full_batches]
-        self._full_batches.clear()
+    def _claim_latest(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            if key in self._latest:
+                del self._latest[key]
+                self._claimed[key] = None
+
+    def _claim_bulk(self, keys: set[bytes]) -> None:
+        """Goes through the backlog, too, and takes the lock for one batch at a time."""
+        with self._lock:
+            self._claim_latest(keys.intersection(self._latest))
+            batches = [*self._full_batches]
         for batch in batches:
-            self._claimed.update(dict.fromkeys(keys.intersection(batch)))
-            if rest := [key for key in batch if key not in keys]:
-                self._full_batches.append(rest)
+            if not keys.isdisjoint(batch):
+                with self._lock:
+                    self._claimed.update(dict.fromkeys(keys.intersection(batch)))
+                    batch[:] = [key for key in batch if key not in keys]
+        with self._lock:
+            self._full_batches = deque(filter(None, self._full_batches), MAX_FULL_BATCHES)
 
     def release(self, keys: Iterable[bytes]) -> None:
         """Queues those of these keys that are claimed for background replication again."""
-        with self._lock:
-            for key in keys:
-                if key in self._claimed:
-                    del self._claimed[key]
-                    self.add(key)
+        for key in filter(self._claimed.__contains__, keys):
+            with self._lock:
+                self._claimed.pop(key, None)
+                self.add(key)
 
     def discard(self, keys: Collection[bytes]) -> None:
         """Removes keys from the outbox, because the caller is about to send their entries to all peers."""
@@ -136,7 +144,7 @@ class Outbox:
         with self._lock:
             if self._full_batches and (self._took_latest or not self._latest):
                 self._took_latest = False
-                return self._full_batches.pop()
+                return self._full_batches.pop().copy()  # `_claim_bulk` may still change the batch
             keys, self._latest = [*self._latest], {}
             self._took_latest = True
             return keys

@@ -47,6 +47,10 @@ LOCK_BATCH_SIZE = 100
 """Entries that a long job, such as expiry or a merge, handles per acquisition of the store's lock. That takes about 0.5
 ms, so writers hardly wait."""
 
+REST_SECONDS = 0.002
+"""The pause between two batches of a long sweep. A command takes the lock many times, and would otherwise wait for
+another batch each time."""
+
 MIN_ENTRY_LIMIT = 1_000
 """Number of entries that a store may hold however small its byte limit is. They take a third of a megabyte."""
 

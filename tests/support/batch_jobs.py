@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from functools import partial
 from http.client import HTTPConnection
 from itertools import islice
 from pathlib import Path
@@ -21,8 +20,7 @@ import requests
 
 from tests.support.clock import SteppedClock
 from tests.support.cluster import peers_flag
-from tests.support.nodes import ROOT, RunningNode
-from tests.support.nodes import wait_until as poll
+from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
 
@@ -30,8 +28,6 @@ VALUE = b"v" * 60
 HOUR = 3600
 MIN_KEYS = 14_000
 """With fewer keys, the map of some jobs would be smaller than a value may be."""
-
-wait_until = partial(poll, seconds=300, pause=0.25)
 
 
 class Pods:
@@ -47,16 +43,19 @@ class Pods:
         self.first = self.nodes[0]
         self.all = [*self.nodes]
         """The fourth node, too."""
-        wait_until(lambda: all(node.is_ready() for node in self.nodes))
+        self.wait(lambda: all(node.is_ready() for node in self.nodes))
 
     def _start(self, index: int, *flags: str) -> RunningNode:
         port, environ = self._ports[index], self.clocks[index].environ
         node = RunningNode(*self._flags, *flags, peer_port=port, environ=environ, **self._options)
         return self._stack.enter_context(node)
 
+    def wait(self, condition: Callable[[], object], what: str = "the job") -> None:
+        wait_until(condition, 120 + self.keys / 200, what, pause=0.25)
+
     def start_fourth(self, *flags: str) -> RunningNode:
         self.all.append(node := self._start(3, *flags))
-        wait_until(node.is_ready)
+        self.wait(node.is_ready)
         return node
 
     def fill(self, *options: str | int) -> None:
@@ -65,7 +64,7 @@ class Pods:
         self.await_stat("entries", lambda count: count >= self.keys // 2)
 
     def await_stat(self, name: str, condition: Callable[[int], bool]) -> None:
-        wait_until(lambda: all(condition(int(node.stats()[name])) for node in self.nodes), what=name)
+        self.wait(lambda: all(condition(int(node.stats()[name])) for node in self.nodes), what=name)
 
     def run_command(self, *arguments: str) -> None:
         command = [sys.executable, str(ROOT / "gossipcar.py"), *arguments, f"--url={self.first.url}"]
@@ -97,7 +96,7 @@ def _mass_expiry(pods: Pods) -> Iterator[None]:
     pods.fill("EXAT", expiry)
     yield
     for clock in pods.clocks:
-        clock.set(max(0, expiry - 1 - time.time()))
+        clock.set(max(0, expiry - time.time()))
     pods.await_stat("entries", _is_small)
 
 
@@ -136,7 +135,7 @@ def _folds(pods: Pods) -> Iterator[None]:
         send(node, (("INCR", f"key:{number}") for number in range(counters)))
     yield
     fourth.process.terminate()
-    wait_until(lambda: all(float(node.stats()["fill"]) <= 0.5 for node in pods.nodes))
+    pods.wait(lambda: all(float(node.stats()["fill"]) <= 0.5 for node in pods.nodes))
 
 
 def _conversion(pods: Pods) -> Iterator[None]:

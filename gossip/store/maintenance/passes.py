@@ -20,7 +20,7 @@ from gossip.store.entries.entry import Entry, write_of
 from gossip.store.merkle import ROOT
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
-from gossip.store.table import LOCK_BATCH_SIZE, Table
+from gossip.store.table import LOCK_BATCH_SIZE, REST_SECONDS, Table
 
 SHORT_SWEEP_BATCHES = 10
 """The most batches that a node removes before it compares its Merkle tree with a peer's, in some tens of milliseconds.
@@ -61,11 +61,11 @@ class Maintenance:
                     evictor.remove_due(LOCK_BATCH_SIZE)
                 expiry.remove_due(now)
             table.after_change()
-            time.sleep(0)
             if batches >= SHORT_SWEEP_BATCHES:
                 self.has_backlog = True
             if batches >= max_batches:
                 break
+            time.sleep(REST_SECONDS if self.has_backlog else 0)
         for name in [*self._counters.unreconciled]:
             with table.lock:
                 self._counters.reconcile(name)

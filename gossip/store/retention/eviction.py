@@ -40,7 +40,7 @@ from gossip.store.entries.tombstone_rules import PROPAGATION_MICROS, encode_dele
 from gossip.store.retention.capacity import Capacity
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.lru_index import LruIndex, lru_time
-from gossip.store.table import LOCK_BATCH_SIZE, MAX_DIRTY_BYTES, Table
+from gossip.store.table import LOCK_BATCH_SIZE, MAX_DIRTY_BYTES, REST_SECONDS, Table
 
 LEGACY_MICROS = 120 * MICROS
 """How long eviction stays off after contact with a legacy peer."""
@@ -182,7 +182,7 @@ class LruEvictor:
             self.is_overfull = False
             self._evict_below(1.0)
             self._table.after_change()
-            time.sleep(0)
+            time.sleep(REST_SECONDS)
 
     def _evict_below(self, target: float) -> None:
         """Evicts until the fill is below `target`, or up to `MAX_EVICTED_PER_CHANGE`. Takes the lock itself."""

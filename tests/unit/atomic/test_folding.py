@@ -257,3 +257,43 @@ def test_first_increment_after_a_fold_is_pushed_with_the_total():
     store.add(b"n", 1)
     late.merge(store.get_all_stored(store.outbox.take()))
     assert late.get(b"n").value == b"41"
+
+
+@pytest.mark.parametrize(("other_bytes", "left"), [(0, 2), (60_000, 0)])
+def test_one_former_shard_is_enough_if_room_is_short(other_bytes, left):
+    cluster = Cluster(2, StoreLimits(store_bytes=100_000))
+    cluster.write(b"other", bytes(other_bytes))
+    cluster.last.store.add(b"n", 1)
+    leave_shards(cluster, [11])
+    exchange_between(cluster.last.store, cluster.first.store)
+    fold(cluster)
+    assert (shards(cluster), cluster.values(b"n")) == ([left] * 2, [b"11"] * 2)
+
+
+@pytest.mark.parametrize("has_ttl", [False, True])
+def test_pod_that_starts_alone_after_a_fold_keeps_its_increments(has_ttl):
+    cluster = Cluster(2)
+    leave_shards(cluster, range(11, 15), amount=1)
+    fold(cluster)
+    cluster.advance(MICROS)
+    lone = make_store(20, wall=cluster.first.wall)
+    lone.add(b"n", 10)
+    if has_ttl:
+        lone.change_attributes(b"n", lambda _: encode_attributes(LATER))
+    late = [*lone.items()]
+    stores = [lone, cluster.first.store, cluster.last.store]
+    for _ in range(2):
+        for store in stores[1:]:
+            exchange_between(lone, store)
+        assert [store.get(b"n").value for store in stores] == [b"14"] * 3
+        for store in stores:
+            store.merge(late)
+
+
+def test_increment_within_a_fold_is_not_added_again_although_the_clock_was_ahead_at_the_start():
+    cluster = Cluster(2)
+    cluster.last.store._counters._unfolded_until = LATER
+    leave_shards(cluster, range(11, 15), amount=1)
+    cluster.last.store.add(b"n", 10)
+    fold(cluster)
+    assert cluster.values(b"n") == [b"14"] * 2

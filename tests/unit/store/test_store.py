@@ -382,3 +382,11 @@ def test_overwritten_and_deleted_entries_are_kept_from_the_garbage_collector() -
     for start in range(0, 12_000, 100):
         store.delete(keys[start : start + 100])
     assert sum(isinstance(tracked, Entry) for tracked in gc.get_objects()) <= 10_000
+
+
+@pytest.mark.parametrize(("key_bytes", "kept"), [(16, 2000), (8000, 130), (65_000, 16)])
+def test_recent_writes_take_a_mebibyte_at_most(key_bytes, kept) -> None:
+    store = make_store()
+    for _ in range(min(2000, 2 * kept)):
+        store.put(b"k" * key_bytes, b"")
+    assert len(store.recent_writes()) == kept

@@ -21,13 +21,13 @@ _OUTCOME_OF_ERROR = {
 """The errors that one Redis server would not send. Each other error is a reply that the model must give, too."""
 
 
-def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = connected) -> History:
-    """Returns the history of a plan on fresh keys. The clients take the ports in turn.
+def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = connected, prefix: str = "") -> History:
+    """Returns the history of a plan on fresh keys, or on the keys with `prefix`. The clients take the ports in turn.
 
     `ports` is called again for the final reads, because a rollout may have replaced a node by then. `connect` gets a
     port, and returns a context manager with a client.
     """
-    recorder, clients = _Recorder(connect), len(plan.requests_by_client)
+    recorder, clients = _Recorder(connect, prefix or f"{uuid.uuid4().hex}:"), len(plan.requests_by_client)
     start, first_ports = threading.Barrier(clients), ports()
     with ThreadPoolExecutor(clients) as pool:
         runs = [
@@ -43,9 +43,9 @@ def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = c
 class _Recorder:
     """The key prefix and the clock that the clients of one history share."""
 
-    def __init__(self, connect: Callable) -> None:
+    def __init__(self, connect: Callable, prefix: str) -> None:
         self._connect = connect
-        self._prefix = f"{uuid.uuid4().hex}:"
+        self._prefix = prefix
         self._began = time.perf_counter()
 
     def _milliseconds(self) -> float:

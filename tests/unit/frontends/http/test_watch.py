@@ -339,3 +339,39 @@ def test_watcher_that_falls_too_far_behind_gets_a_reset_and_continues(api: Watch
     assert api.take(watcher) == "reset"
     api.put_all("a")
     assert api.take(watcher) == "a"
+
+
+def test_change_wakes_only_the_watchers_that_it_concerns() -> None:
+    (store, events), woken = watched_store(), []
+    filters = {
+        "key": WatchFilter(frozenset({b"user:1"})),
+        "other key": WatchFilter(frozenset({b"user:10"})),
+        "prefix": WatchFilter(prefixes=(b"user:", b"us", b"us")),
+        "longer prefix": WatchFilter(prefixes=(b"user:10",)),
+        "all": ALL,
+    }
+    wakes = {name: lambda _, name=name: woken.append(name) for name in filters}
+    for name, filter in filters.items():
+        events.subscribe(filter, wakes[name])
+
+    def woken_by(change) -> list[str]:
+        woken.clear()
+        change()
+        events.start_turn()
+        return sorted(woken)
+
+    assert woken_by(lambda: store.put(b"user:1", b"")) == ["all", "key", "prefix"]
+    assert woken_by(lambda: store.add(b"user:100", 1)) == ["all", "longer prefix", "prefix"]
+    assert woken_by(store.changes.reset) == sorted(filters)
+    for name in ("all", "prefix"):
+        events.unsubscribe(filters[name], wakes[name])
+    assert woken_by(lambda: store.put(b"user:1", b"")) == ["key"]
+
+
+@pytest.mark.parametrize("count", [1, 500, 501, 1200])
+def test_woken_watcher_gets_the_same_events_as_one_that_reads_the_whole_log(count) -> None:
+    (store, events), filter = watched_store(), WatchFilter(prefixes=(b"a",))
+    events.subscribe(filter, lambda _: None)
+    for number in range(count):
+        store.put_all({b"a%d" % number: (b"1", b""), b"b%d" % number: (b"2", b"")})
+    assert summary(events, 0, filter) == [f"a{number}=1" for number in range(count)]
