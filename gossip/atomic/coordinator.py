@@ -61,7 +61,8 @@ FOLD_MARGIN_SECONDS = 1.25
 """Seconds of its lease that a fold must have left when it is stored, so that its commit arrives within the lease."""
 
 COMMIT_SECONDS = 3.0
-"""Seconds that a commit waits for acks at most, plus `SECONDS_PER_ENTRY`. A peer that hangs usually fails after one."""
+"""Seconds that a commit waits for acks at most, plus `SECONDS_PER_ENTRY` for each entry. A peer that hangs is usually
+reported as failed after one second."""
 
 
 class Reply(NamedTuple):

@@ -38,7 +38,8 @@ MAX_FORMER_SHARDS = 4
 """A counter is folded once it has this many shards of former nodes."""
 
 TIGHT_FILL = 0.5
-"""In a fuller map, one such shard is enough. Otherwise a rollout could double the counters' size, and fill the map."""
+"""In a fuller map, it is folded once it has two shards, and one is a former node's. Otherwise a rollout could double
+the counters' size, and fill the map."""
 
 GROWTH_PER_PASS = 0.05
 """In such a map, a pass begins each time that the fill has risen by this much."""

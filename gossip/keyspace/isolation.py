@@ -9,7 +9,7 @@ Invariants:
 - No deadlock: a long transaction locks all its keys in one step.
 
 A peer's commit is merged under the mutex (`gossip.atomic.participant`), but ignores the locks of long transactions.
-Other writes of peers are merged entry by entry.
+So is a counter's anchor with its shards. Other writes of peers are merged entry by entry.
 """
 
 import threading

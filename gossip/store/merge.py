@@ -267,8 +267,10 @@ class Merger:
 
 
 def _split_anchored(items: _Items) -> tuple[_Items, list[_Items]]:
-    """Takes out the entries that may be anchors, and their shards. Returns the rest, and those in batches that split no
-    counter. In `items`, each shard must follow its base."""
+    """Returns the other entries, and batches of anchors with their shards. No counter spans two batches.
+
+    In `items`, each shard must follow its base.
+    """
     counters: dict[bytes, _Items] = {key: [] for key, entry in items if may_be_anchor(entry)}
     if not counters:
         return items, []

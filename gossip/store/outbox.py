@@ -133,7 +133,8 @@ class Outbox:
             if len(self._latest) + len(keys) < BATCH_KEYS:
                 self._latest = dict.fromkeys(keys) | self._latest
             else:
-                self._full_batches.append([*keys])
+                listed = [*keys]
+                self._full_batches += (listed[at : at + BATCH_KEYS] for at in range(0, len(listed), BATCH_KEYS))
 
     def take(self) -> list[bytes]:
         """Removes and returns a batch of keys to send to peers, which may be empty.
@@ -170,4 +171,4 @@ class Outbox:
     def __iter__(self) -> Iterator[bytes]:
         """Yields all keys that wait for replication now, latest batch first."""
         with self._lock:
-            return chain([*self._latest], [*self._claimed], *reversed(self._full_batches))
+            return iter([*chain(self._latest, self._claimed, *reversed(self._full_batches))])

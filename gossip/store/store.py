@@ -537,7 +537,7 @@ class Store:
         return self._merger.merge(items)
 
     def fingerprint(self) -> int:
-        """Returns the root hash of the Merkle tree, after a short sweep. Stores with equal hashes are equal."""
+        """Returns the Merkle tree's root hash, after a short sweep. Stores with equal hashes hold the same entries."""
         self._maintenance.refresh()
         return self._table.merkle_tree.fingerprint(ROOT)
 
@@ -593,7 +593,7 @@ class Store:
     def remove_expired(self) -> None:
         """Runs a sweep: expires values, drops tombstones that are no longer needed, and evicts what doesn't fit."""
         self._maintenance.sweep()
-        self.cache.make_room()
+        self.cache.make_room(seconds=0.9)  # the sweeper has other work each second
 
     def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
         """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.

@@ -92,11 +92,10 @@ def _is_small(count: int) -> bool:
 
 
 def _mass_expiry(pods: Pods) -> Iterator[None]:
-    expiry = int(time.time()) + 55  # within MAX_CLOCK_SKEW, as the clocks are set one after the other
-    pods.fill("EXAT", expiry)
+    expiry = int(time.time()) + 9 + pods.keys // 5000
+    send(pods.first, (("SET", f"key:{number}", VALUE, "EXAT", expiry) for number in range(pods.keys)))
+    time.sleep(max(0, expiry - time.time()))
     yield
-    for clock in pods.clocks:
-        clock.set(max(0, expiry - time.time()))
     pods.await_stat("entries", _is_small)
 
 
@@ -175,7 +174,7 @@ class BatchJob(NamedTuple):
     steps: Callable[[Pods], Iterator[None]]
     bytes_per_key: int = 400
     """MAX_STORE_BYTES, divided by the number of keys."""
-    flags: Sequence[str] = ()
+    has_short_tombstones: bool = False
     has_secret: bool = True
 
 
@@ -183,7 +182,7 @@ JOBS = {
     "mass expiry": BatchJob(_mass_expiry),
     "eviction by a large value": BatchJob(_eviction, bytes_per_key=80),
     "flush": BatchJob(_flush),
-    "tombstone GC": BatchJob(_tombstone_gc, flags=["--tombstone-ttl=15"]),
+    "tombstone GC": BatchJob(_tombstone_gc, has_short_tombstones=True),
     "folds": BatchJob(_folds, bytes_per_key=100),
     "conversion": BatchJob(_conversion),
     # With a secret, the peers would refuse all messages of a node whose clock is wrong.
@@ -217,7 +216,9 @@ def beside(name: str, folder: Path, keys: int, **options) -> Iterator[tuple[Pods
     def unacked() -> int:
         return sum(int(node.stats()["nUnackedWrites"]) for node in pods.nodes)
 
-    flags = [f"--max-store-bytes={keys * job.bytes_per_key}", *job.flags]
+    flags = [f"--max-store-bytes={keys * job.bytes_per_key}"]
+    if job.has_short_tombstones:
+        flags.append(f"--tombstone-ttl={15 + keys // 4000}")  # longer than the delete takes
     if job.has_secret:
         (folder / "secret").write_text("a secret that is long enough for the peers")
         flags.append(f"--peer-secret-file={folder / 'secret'}")

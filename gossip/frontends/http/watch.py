@@ -71,7 +71,7 @@ class Watcher:
         `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
         event makes clients read the whole map.
         """
-        if self._is_asleep:  # until its deadline
+        if self._is_asleep:  # woken by its deadline, so no change so far concerns it
             self._is_asleep, self.last = False, self.events.until
         encoded, is_bootstrapping = b"", self._executor.read_delay_reason() is not None
         if not is_bootstrapping:

@@ -187,15 +187,15 @@ class CounterBuffer:
         else:
             self.unreconciled.discard(name)
         if own and is_fold(plain) and write_of(plain)[0] < self._unfolded_until:
-            self._add_again(name, own_key, own)
+            self._add_again(name, plain, own_key, own)
 
-    def _add_again(self, name: bytes, own_key: bytes, own: CounterShard) -> None:
-        """Moves this node's shard onto a fold from before the node's start, which it lacked as it had started alone."""
-        table = self._table
-        if 0 < own.expiry <= table.clock.wall():
+    def _add_again(self, name: bytes, fold: Entry, own_key: bytes, own: CounterShard) -> None:
+        """Adds this node's amount to a fold that is older than the node, and so can't include that amount."""
+        table, now = self._table, self._table.clock.wall()
+        if not has_value(fold, now) or 0 < own.expiry <= now:
             return
         expiry = own.expiry if own.expiry and not own.is_bound else None
-        if planned := self.shards.plan_increment(name, own_key, own.amount, expiry, table.find(name), own.persistent):
+        if planned := self.shards.plan_increment(name, own_key, own.amount, expiry, fold, own.persistent):
             table.set_and_replicate(own_key, encode_shard(planned[0]))
 
     def expect_fold(self, stamp: UnixMicros) -> None:

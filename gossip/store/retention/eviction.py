@@ -113,7 +113,7 @@ class LruEvictor:
         self.is_overfull = False
         """Whether the latest change has left work for `make_room`."""
         self._fill_left = 1.0
-        """The fill at which the latest change has stopped evicting; at least 1."""
+        """The fill after the latest change, between 1 and `MAX_OVERFILL`. The next change evicts down to it."""
         self._watermark_heard_at: MonotonicMicros = 0
         """When a peer last reported its watermark; 0 without peers."""
         self._peer_flush: Entry | None = None
@@ -160,6 +160,7 @@ class LruEvictor:
             self._undo_promotions()
         if table.entries <= table.max_entries // 2 and table.total_bytes <= table.max_bytes // 2:
             # At most half of the entry and byte limits is used, so the limit on estimated memory isn't reached.
+            self.is_overfull = False
             return
         if self._lru.count:
             fill = self._capacity.fill()
@@ -172,14 +173,16 @@ class LruEvictor:
                 fill = self._capacity.fill()
             self._fill_left = min(max(1.0, fill), MAX_OVERFILL)
             if fill >= 1 and self._must_evict():
-                self.is_overfull = True  # tombstones may fit again once the values do
+                self.is_overfull = True
+                if not table.fits(1, 1, MAX_OVERFILL):  # otherwise the tombstones may fit again once the values do
+                    self._expiry.shed_tombstones()
                 return
         self.is_overfull = not self._expiry.shed_tombstones()
 
-    def make_room(self) -> None:
-        """Does what `enforce_limits` has left undone. May take seconds. Takes the lock itself, in batches."""
-        while self.is_overfull:
-            self.is_overfull = False
+    def make_room(self, seconds: float = math.inf) -> None:
+        """Does what `enforce_limits` has left undone, for up to `seconds`. Takes the lock itself, in batches."""
+        deadline = time.monotonic() + seconds
+        while self.is_overfull and time.monotonic() < deadline:
             self._evict_below(1.0)
             self._table.after_change()
             time.sleep(REST_SECONDS)

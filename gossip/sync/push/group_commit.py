@@ -121,7 +121,7 @@ class GroupCommit:
         return self._retry_at if self._groups else math.inf
 
     def _take_submitted(self) -> Iterable[list[PendingWrite]]:
-        """Dequeues writes until they have `GROUP_KEYS` keys, a full batch. Returns them grouped by required acks."""
+        """Dequeues writes until they have `GROUP_KEYS` keys. Returns them grouped by required acks."""
         by_wanted: dict[WaitSetting, list[PendingWrite]] = {}
         keys = 0
         while self._submitted and keys < GROUP_KEYS:

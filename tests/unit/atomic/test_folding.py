@@ -297,3 +297,18 @@ def test_increment_within_a_fold_is_not_added_again_although_the_clock_was_ahead
     cluster.last.store.add(b"n", 10)
     fold(cluster)
     assert cluster.values(b"n") == [b"14"] * 2
+
+
+def test_folded_counter_stays_gone_if_its_ttl_has_ended_on_the_way_to_a_younger_pod():
+    cluster = Cluster(2)
+    leave_shards(cluster, range(11, 15))
+    fold(cluster)
+    cluster.advance(MICROS)
+    younger = make_store(20, wall=cluster.first.wall)
+    exchange_between(younger, cluster.first.store)
+    younger.add(b"n", 7)
+    cluster.first.store.change_attributes(b"n", lambda _: encode_attributes(cluster.first.wall() + 1))
+    revised = [*cluster.first.store.items()]
+    cluster.advance(MICROS)
+    younger.merge(revised)
+    assert younger.get(b"n") is None
