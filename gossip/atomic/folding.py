@@ -48,11 +48,11 @@ PASS_SECONDS = 300.0
 """Seconds between two passes while the nodes stay the same. These passes find the counters that an earlier pass could
 not fold. After failures in a row, the interval starts at a second, and doubles up to this."""
 
-EXAMINED_PER_TICK, BATCHES_PER_TICK = 20_000, 20
+EXAMINED_PER_TICK, BATCHES_PER_TICK = 20_000, 50
 """The most shards that a tick examines, in about 10 ms, and the most batches that it submits."""
 
-BATCH_SHARDS = 500
-"""Shards per batch; its last counter may exceed this. A node drops a batch's shards in about 10 ms."""
+BATCH_SHARDS = 200
+"""Shards per batch; its last counter may exceed this. A node drops a batch's shards in some milliseconds."""
 
 RESERVE_SECONDS = 1.0
 """Seconds that a batch tries to get its keys. Clients may wait for some of them meanwhile."""
