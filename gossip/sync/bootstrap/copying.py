@@ -196,7 +196,8 @@ class Copy:
     def give_up(self, has_waited: bool) -> None:
         """Records whose maps this node lacks, as it ends the copy without the map of a ready peer."""
         mapless = (Verdict.NO_MAP, Verdict.STARTING_REFUSER, Verdict.GONE)
-        missed = {at for at in self._peers.known() if has_waited and self._finding(at).verdict not in mapless}
+        findings = {at: self._finding(at) for at in self._peers.known()}
+        missed = {at for at, each in findings.items() if (has_waited or each.cause) and each.verdict not in mapless}
         if self._source:
             missed.add(self._source)
         reasons = {address: f"the peer at {address} did not give this node its whole map" for address in sorted(missed)}
