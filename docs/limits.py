@@ -116,7 +116,7 @@ LIMITS = {
         (
             "scripts that a node runs at once",
             f"{scripts.MAX_SMALL_SCRIPTS}, and {scripts.MAX_LARGE_SCRIPTS} of over {_size(scripts.MAX_SMALL_BYTES)}",
-            f"`BUSY` after {scripts.MAX_TURN_SECONDS:g} s",
+            f"`BUSY` after {scripts.MAX_QUEUE_SECONDS:g} s",
         ),
     ],
     "pub/sub": [

@@ -36,7 +36,7 @@ def heap_bytes(root: object) -> int:
 def _is_bounded(found: object) -> bool:
     if isinstance(found, deque):
         return found.maxlen is not None
-    return isinstance(found, dict) and "BoundedDict" in (kind.__name__ for kind in type(found).__mro__)
+    return any(kind.__name__ in ("BoundedDict", "RecentKeys") for kind in type(found).__mro__)
 
 
 def take_garbage() -> str:

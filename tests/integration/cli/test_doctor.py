@@ -369,11 +369,11 @@ def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
         client_port = f"127.0.0.1:{pair[0].client_port}"
         report = doctor(f"--peers={web.address},{silent.address},{client_port}")
     assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning; no node runs here")
-    for address in (str(web.address), client_port):
+    for address, advice in (web.address, "not the PEER_PORT"), (client_port, "check that this is a node's PEER_PORT"):
         (line,) = report.about(f"peer {address}")
-        assert "check that this is a node's PEER_PORT" in line
+        assert advice in line
     (line,) = report.about(f"peer {silent.address}")
-    assert line.startswith(f"wrong peer {silent.address}: a program listens there, but {silent.address} ")
+    assert line.startswith(f"wrong peer {silent.address}: {silent.address} is not reachable: it accepts the connection")
 
 
 def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:

@@ -84,8 +84,8 @@ def test_outbox_is_bounded() -> None:
     for number in range(BATCH_KEYS * (MAX_FULL_BATCHES + 5)):
         outbox.add(b"%d" % number)
     taken = list(iter(outbox.take, []))
-    assert len(taken) == 1000
-    assert taken[-1][0] == b"10000", "the oldest batches are dropped"
+    assert len(taken) == 13_000
+    assert taken[-1][0] == b"750", "the oldest batches are dropped"
 
 
 def test_replay_cache_accepts_1600_messages_a_second_in_bounded_memory() -> None:

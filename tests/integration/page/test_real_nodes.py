@@ -155,6 +155,7 @@ def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
 def test_killed_peer_keeps_its_name_and_when_it_was_last_seen(browser: Browser) -> None:
     with cluster([[f"--my-pod-name={name}", "--gossip-interval=0.1"] for name in ("first", "second")]) as (node, peer):
         wait_until(lambda: '"name": "second"' in requests.get(f"{node.url}/peers", timeout=10).text)
+        wait_until(lambda: requests.get(f"{node.url}/peers", timeout=10).json()["peers"][0]["address"])
         peer.process.kill()
         wait_until(lambda: requests.get(f"{node.url}/peers", timeout=10).json()["noAnswer"])
         browser.open(node.url)

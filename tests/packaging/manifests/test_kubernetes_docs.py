@@ -171,4 +171,4 @@ def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) 
     dns, peers = egress["spec"]["egress"]
     assert dns == {"ports": [{"port": 53, "protocol": "UDP"}, {"port": 53, "protocol": "TCP"}]}
     assert peers["to"][0]["podSelector"]["matchLabels"].items() <= own.items()
-    assert peers["ports"] == [{"port": 46747, "protocol": "TCP"}]
+    assert peers["ports"] == [{"port": 46747, "protocol": "TCP"}, {"port": 46748, "protocol": "TCP"}]

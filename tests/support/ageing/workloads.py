@@ -110,11 +110,14 @@ class Cache(Workload):
 
 
 class FillAndEmpty(Workload):
-    """`size` keys fill two thirds of the map every other hour. Then they expire, are flushed, or are deleted."""
+    """`size` keys fill under half of the map every other hour. Then they expire, are flushed, or are deleted.
+
+    A fuller map would start folds while the increments are measured.
+    """
 
     def __init__(self, size: int) -> None:
         super().__init__(size)
-        self.store_bytes = size * 500
+        self.store_bytes = size * 750
         self._is_full = False
 
     def run_hour(self, hour: int, pods: Sequence[Pod]) -> None:

@@ -1,5 +1,7 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
+from itertools import chain
+
 import pytest
 
 from gossip.keyspace.write_record import WriteRecord
@@ -39,14 +41,14 @@ def test_large_write_is_sent_in_batches() -> None:
     cluster = Cluster()
     cluster.write(*MANY)
     assert cluster.record.replicate(ALL, 1.0) == Acks(2, True)
-    assert [len(batch) for batch in cluster.sent] == [2000, 2000, 1000]
+    assert [len(batch) for batch in cluster.sent] == [150] * 33 + [50]
 
 
 def test_large_write_reaches_the_healthy_peer_and_waits_for_a_hung_one_only_once() -> None:
     cluster = Cluster(acks=1)
     cluster.write(*MANY)
     assert cluster.record.replicate(ALL, 1.0) == Acks(1, False)
-    assert ([len(batch) for batch in cluster.sent], cluster.misses) == ([2000, 2000, 1000], 1)
+    assert ([len(batch) for batch in cluster.sent], cluster.misses) == ([150] * 33 + [50], 1)
 
 
 def test_wait_sends_only_what_some_peer_has_not_acked() -> None:
@@ -73,7 +75,7 @@ def test_wait_sends_what_has_changed_since_the_last_wait_after_more_writes_than_
     cluster.record.add([b"renewed"])
     cluster.record.mark_unacked()
     assert [cluster.record.replicate_all(2, 1.0) for _ in range(2)] == [2, 2]
-    assert cluster.sent[1:] == [[*MANY[:500], b"renewed"], []]
+    assert (sorted(chain(*cluster.sent[1:])), cluster.sent[-1]) == ([*MANY[:500], b"renewed"], [])
 
 
 def test_wait_does_not_count_a_peer_that_lacks_an_earlier_write() -> None:

@@ -33,12 +33,12 @@ def test_outbox_gives_the_latest_batch_first() -> None:
     store.outbox.start(lambda: None)
     for number in range(2 * BATCH_KEYS + 1):
         store.put(b"%d" % number, b"")
-    assert store.outbox.take() == [b"4000"]
+    assert store.outbox.take() == [b"300"]
     store.put(b"late", b"")
-    assert store.outbox.take() == [b"%d" % number for number in range(2000, 4000)], "full batches have their turn"
+    assert store.outbox.take() == [b"%d" % number for number in range(150, 300)], "full batches have their turn"
     store.put(b"later", b"")
     assert store.outbox.take() == [b"late", b"later"]
-    assert store.outbox.take() == [b"%d" % number for number in range(2000)]
+    assert store.outbox.take() == [b"%d" % number for number in range(150)]
     assert store.outbox.take() == []
 
 
@@ -58,7 +58,7 @@ def test_thousands_of_keys_written_together_are_sent_once() -> None:
     store = make_store()
     store.outbox.start(lambda: None)
     store.put_all({b"%d" % number: (b"", b"") for number in range(5000)})
-    assert [len(keys) for keys in iter(store.outbox.take, [])] == [1000, 2000, 2000]
+    assert [len(keys) for keys in iter(store.outbox.take, [])] == [50] + [150] * 33
 
 
 def test_writes_that_no_peer_accepted_are_sent_first() -> None:

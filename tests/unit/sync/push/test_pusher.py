@@ -110,12 +110,12 @@ def test_address_that_leads_back_to_the_node_is_skipped():
 def test_writes_wait_while_all_peers_are_busy():
     cluster = Cluster(2)
     cluster.failing = {*cluster.addresses}
-    cluster.store.put_all(bulk(10_000))
+    cluster.store.put_all(bulk(9000))
     cluster.run(0.01)
     assert cluster.faults.counts == {"exchange failed": 2}
     cluster.failing.clear()
     cluster.run(1.6)
-    assert {*cluster.keys} == bulk(10_000).keys()
+    assert {*cluster.keys} == bulk(9000).keys()
 
 
 @pytest.mark.slow
