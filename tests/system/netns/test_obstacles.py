@@ -162,7 +162,7 @@ OBSTACLES = {
 }
 
 
-@pytest.mark.ordinary_cases("proxy denies", "small MTU", "old pods closed", "new pods closed", "TLS removed")
+@pytest.mark.ordinary_cases("proxy denies", "small MTU", "old pods closed")
 @pytest.mark.parametrize("obstacle", OBSTACLES.values(), ids=OBSTACLES.keys())
 def test_rollout_keeps_the_map(deployment, obstacle):
     obstacle.before_install(deployment)
@@ -232,7 +232,7 @@ FAILURES = {
 }
 
 
-@pytest.mark.ordinary_cases("frozen", "killed behind HTTP proxy", "killed behind TCP proxy with TLS")
+@pytest.mark.ordinary_cases("killed behind HTTP proxy")
 @pytest.mark.parametrize(("before_install", "failure"), FAILURES.values(), ids=FAILURES.keys())
 def test_pod_starts_and_warns_if_all_others_look_dead(deployment, before_install, failure):
     before_install(deployment)
@@ -293,7 +293,7 @@ class Traffic:
 
 
 @pytest.mark.alone
-@pytest.mark.ordinary_cases("HTTP-all-3", "HTTP-majority-3", "TCP-all-1")
+@pytest.mark.ordinary_cases("HTTP-majority-3", "TCP-all-1")
 @pytest.mark.parametrize(("wait", "replicas"), [("all", 3), ("majority", 3), ("all", 1)])
 @pytest.mark.parametrize("proxy", [Proxy.FORWARDS_HTTP, Proxy.FORWARDS_TCP], ids=["HTTP", "TCP"])
 def test_rollout_through_proxies_has_no_error_and_no_unacked_write(deployment, proxy, wait, replicas):
