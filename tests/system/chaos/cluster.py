@@ -127,9 +127,10 @@ class Cluster:
         self._current[host] = run
         self.runs.append(run)
         environ = {"MY_POD_IP": self._network.address(host), **self._settings, **self._clocks[host].environ}
-        # No folds: a partition can make one lose additions (docs/guarantees.md), and the checker allows no such loss.
+        # No folds: a partition can make one lose additions (docs/races.md), and the checker allows no such loss.
         # test_atomic.py has folds in rollouts and kills.
-        run.node = self._network.node(host, environ, python_flags=endless("gossip.atomic.folding.MAX_FORMER_SHARDS"))
+        no_folds = endless("gossip.atomic.folding.MAX_FORMER_SHARDS", "gossip.atomic.folding.TIGHT_FILL")
+        run.node = self._network.node(host, environ, python_flags=no_folds)
         with self._network.at(host):
             process, _ = read_entries([])
         self._history.append(Started(process, since))
