@@ -74,6 +74,8 @@ def main() -> None:
     if "CLOCK_STEP_FILE" in os.environ:
         # After the clock's jumps, a node would take itself for long cut off, and lose its age by copying the map anew.
         StalenessGuard._may_lack_deletes = lambda *_: False
+    if folding := sys.modules.get("gossip.atomic.folding"):
+        folding.TIGHT_FILL = 2  # a filling map would start folds while increments are measured
     start = Node.start
 
     def start_inspected(node: Node) -> None:

@@ -74,17 +74,13 @@ class AgeingCluster:
         for port in self._ports:
             self.pods.append(self._start(port))
         self._settle()
-        former_pods = 0
         for hour in range(hours):
             for workload in self._workloads:
                 workload.run_hour(hour, self.pods)
             entries, cpu = self._measure_increments(increments)
             new = self._replace(1 + hour % 2, is_killed=hour % 3 == 2)
-            former_pods += 1
-            is_tight = self._root == ROOT and float(new.node.stats()["fill"]) > 0.5
-            if self._folds and (former_pods == 4 or is_tight):
+            if self._folds and hour % 4 == 3:  # the counters now have the shards of four former pods
                 self._await_folds()
-                former_pods = 0
             old, stats = self.pods[0], self.pods[0].node.stats()
             size = int(stats["entries"]), int(stats["bytes"])
             yield Hour(memory(old), memory(new), old.handles(), *size, entries, cpu)

@@ -110,14 +110,11 @@ class Cache(Workload):
 
 
 class FillAndEmpty(Workload):
-    """`size` keys fill under half of the map every other hour. Then they expire, are flushed, or are deleted.
-
-    A fuller map would start folds while the increments are measured.
-    """
+    """`size` keys fill two thirds of the map every other hour. Then they expire, are flushed, or are deleted."""
 
     def __init__(self, size: int) -> None:
         super().__init__(size)
-        self.store_bytes = size * 750
+        self.store_bytes = size * 500
         self._is_full = False
 
     def run_hour(self, hour: int, pods: Sequence[Pod]) -> None:
