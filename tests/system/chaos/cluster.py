@@ -16,7 +16,7 @@ from gossip.sync.wire.messages import KeyDigest, Message, NodeMeta, PeerFault
 from gossip.sync.wire.transport import Transport
 from tests.support.clock import SteppedClock
 from tests.support.netns.network import PEER_PORT, Network
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.timeouts import endless
 from tests.system.chaos.history import (
     CACHED,
@@ -218,6 +218,7 @@ class Cluster:
         """Record the totals that clients read on each host."""
         for host in self.hosts:
             node, process = self._running(host)
+            wait_until(node.is_ready, what="a ready node")  # its join waits 10 s for a caller that was killed
             lines = [node.get(counter.decode()) for counter in counters]
             totals = [int(line.partition(b"=")[2]) if line else None for line in lines]
             self._history.extend(map(CounterRead, [process] * len(counters), counters, totals))
