@@ -182,8 +182,8 @@ class Scheduler:
             codec.cache_encodings(ping)
             for address in healthy_peers(self._node.peers):
                 self._environment.send(address, ping, lambda _: None)
-        else:
-            self._ping_at = min(self._ping_at, now + PING_SECONDS)
+        elif self._ping_at == math.inf:  # the first job has just begun to wait
+            self._ping_at = now + PING_SECONDS
 
     # Starting
 
