@@ -38,11 +38,11 @@ MAX_FORMER_SHARDS = 4
 """A counter is folded once it has this many shards of former nodes."""
 
 TIGHT_FILL = 0.5
-"""In a fuller map, it is folded once it has two shards, and one is a former node's. Otherwise a rollout could double
-the counters' size, and fill the map."""
+"""If the map is fuller than this fraction, a counter is folded once it has two shards, and one is a former node's.
+Otherwise a rollout could double the counters' size, and fill the map."""
 
 GROWTH_PER_PASS = 0.05
-"""In such a map, a pass begins each time that the fill has risen by this much."""
+"""Above `TIGHT_FILL`, a pass begins each time that the map has grown by this fraction of its limit."""
 
 PASS_SECONDS = 300.0
 """Seconds between two passes while the nodes stay the same. These passes find the counters that an earlier pass could

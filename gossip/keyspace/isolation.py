@@ -30,7 +30,7 @@ class KeyLocks:
     """The locks that isolate transactions on one node's keyspace. Thread-safe."""
 
     def __init__(self, mutex: "threading.RLock") -> None:
-        """`mutex` is the store's `read_mutex`."""
+        """`mutex` is the store's `read_mutex`, unless these locks serve one private keyspace."""
         self.mutex = mutex
         self.long_transactions: set[int] = set()
         """IDs of the threads that run a long transaction, or are about to. While the set is not empty, any keyspace

@@ -45,6 +45,7 @@ class Outbox:
         self._claimed: dict[bytes, None] = {}
         """The claimed keys, as an ordered set."""
         self._withheld: set[bytes] = set()
+        """The keys that `add` ignores for now (`withholding`)."""
         self._took_latest = False
         """Whether `take` last returned `_latest`. It alternates with the backlog."""
         self._wake: Callable[[], None] | None = None

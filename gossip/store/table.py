@@ -208,7 +208,8 @@ class Table:
         self.max_entries, self.max_bytes = limits.entries, limits.store_bytes
         self.lock = threading.Lock()
         self.read_mutex = threading.RLock()
-        """Clients hold this while they read, so its holder can change several entries as one. It precedes `lock`."""
+        """Each read of a client holds this, so whoever holds it can change several entries without a client seeing a
+        part of the change. Take it before `lock`, never after."""
         self._listeners = Listeners()
         self.entries = 0
         """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""

@@ -47,6 +47,7 @@ class MessageBuilder:
         self._used_bytes = 0
         self._is_full = False
         self._added_shards: set[bytes] = set()
+        """The keys of the entries that `_add_counter` has added, and that need not be added again."""
 
     def answer(self, message: Message) -> None:
         """Adds to the reply being built what answers a peer's `message`: the entries that the peer asks for, and

@@ -1,4 +1,4 @@
-"""The jobs that go through a whole map, on three pods with a peer secret, and the clients that work beside them.
+"""The jobs that go through a whole map, on three pods, and the clients that work beside them.
 
 `tests/integration/limits/test_batch_jobs.py` counts their work, and `bench/delays.py` times the clients.
 """

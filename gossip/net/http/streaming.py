@@ -206,7 +206,7 @@ class Streamer:
         self._awake: dict[Stream, None] = {}
         """The streams whose feeds don't sleep. Only these cost time in each pass."""
         self._alarm_at = _NEVER
-        """No sleeping feed has an earlier deadline."""
+        """When to look for sleeping feeds that are due. No sleeping feed has an earlier deadline."""
         self._collect_at = _NEVER
 
     @property

@@ -5,7 +5,8 @@ Invariants:
 - Short critical sections: every method takes the store's lock itself, for one batch of entries at a time.
 - Fresh comparisons: before the store is compared with a peer's, buffered counters are written and expired values are
   removed. Otherwise two nodes with the same map would have different Merkle trees.
-- Only the sweeper sweeps long: a sync and a report make a short sweep, and a push, a ping and a vote make none.
+- Only the sweeper and the clock repair sweep long: a sync and a report make a short sweep, and a push, a ping and a
+  vote make none.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""The bootstrap's first phase: collects what each address has shown of the map, until the node may stop copying.
+"""The bootstrap's first phase: the node copies the map from its peers, and keeps a verdict on each address.
 
 The copy ends as soon as the node is in sync with a ready peer. Either node may have begun that sync, and discovery need
 not have found all peers, because this one has the cluster's map. `verdicts.py` says when the copy ends otherwise.
@@ -59,7 +59,8 @@ class Copy:
         self.callers: BoundedDict[int, None] = BoundedDict(MAX_ANNOUNCED_PEERS)
         """The IDs of the ready peers that have called this node and are not leaving."""
         self._findings: dict[Address, Finding] = {}
-        """What the latest sync with an address has shown. Without a finding, the address's state gives the verdict."""
+        """The verdict from the latest sync with each address. For any other address, `_finding` derives one from the
+        membership table."""
         self._asked_at: dict[Address, MonotonicSeconds] = {}
         self._source: Address | None = None
         """The last ready peer that has sent entries."""

@@ -8,7 +8,8 @@ Invariants:
 - New nodes meet: a peer that stays names new nodes to each other. Without such a peer, they meet through discovery. So
   a node that has the map from a leaving peer waits until discovery lists it. If two nodes do so, the later one finds
   the earlier one in its DNS answer.
-- Strangers delay nothing: the join skips an address that refuses this node for good.
+- Strangers delay nothing: the join skips an address that refuses this node for good. The exception is a node with
+  PEER_ADMISSION=discovered, whose refusal looks like that of a peer whose DNS lags.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -32,7 +33,7 @@ peers later than to others."""
 
 @dataclass
 class Sources:
-    """The kinds of peers of which this node has got all entries."""
+    """Which kinds of peers have given this node all their entries. A flag is set once one such peer has."""
 
     ready: bool = False
     staying: bool = False
@@ -68,7 +69,7 @@ class Join:
         self._deadline = self._began + JOIN_SECONDS
         self._joined: set[Address] = set()
         self._callers = {*callers}
-        self._told: set[int] = set()
+        self._answered_callers: set[int] = set()
         """The callers that have got an answer since the join began. Their next request shows that they have read it."""
         self._excused: set[Address] = set()
         """The peers that don't admit this node yet, but are starting themselves. They will join this node."""
@@ -146,7 +147,7 @@ class Join:
 
     def on_request(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request. Its answer tells the peer that this node joins."""
-        if peer.leaving or (in_sync and peer.node_id in self._told):
+        if peer.leaving or (in_sync and peer.node_id in self._answered_callers):
             self._callers.discard(peer.node_id)
         elif peer.node_id in self._callers:
-            self._told.add(peer.node_id)
+            self._answered_callers.add(peer.node_id)

@@ -45,10 +45,11 @@ class Bootstrap:
 
     phase: Phase
     not_ready_reason: str | None
-    """What the node waits for, in words for clients and operators; None once it is READY."""
+    """The sentence in the log and in a 503 that says why the node is not ready; None once it is READY."""
     _logged_reason: str | None
+    """The last `not_ready_reason` that was logged."""
     _gave_up_because: str | None
-    """What the node was waiting for when a time limit ended the copy or the join."""
+    """The cause for the warning "the map may be incomplete"; None unless the copy or the join has timed out."""
     _join: Join
     """Exists from the phase JOINING on."""
 

@@ -35,14 +35,14 @@ UNREACHABLE_TIMEOUT_SECONDS = 5.0
 """Seconds that a node waits for silent addresses, once all peers that answer have turned out to be new, too."""
 
 STRICT = "(BOOTSTRAP_POLICY=strict)"
-"""Ends the reason for a wait that lasts until somebody removes its cause."""
+"""Suffix for the reason why a node is not ready. It tells the operator which setting makes the node wait."""
 
 _COPYING = "this node is still copying the map from its peers"
 _CALLED = "a peer that has the map calls this node, but has not given it the whole map yet"
 
 
 class Verdict(Enum):
-    """What a new node knows about the map at one address."""
+    """A starting node's judgement of one peer address: whether a node runs there, and whether that has the map."""
 
     PENDING = auto()
     """A node may run there: it was not asked yet, or is new and sending its entries, or hangs."""
@@ -88,7 +88,7 @@ class Finding(NamedTuple):
 
 
 class Situation(NamedTuple):
-    """What the decision depends on besides the verdicts."""
+    """The inputs of `decide` that belong to no single address: the policy, and the state of copy and discovery."""
 
     is_strict: bool
     has_met_peer: bool
@@ -98,9 +98,9 @@ class Situation(NamedTuple):
     is_called: bool
     """Whether a peer that has the map has lately sent a request. Its address may be unknown, or closed to this node."""
     search_seconds: float
-    """How long discovery may still find further peers."""
+    """Seconds for which this node should give discovery time to find further peers."""
     lone_search_seconds: float
-    """What `search_seconds` would be if no node ran at the listed addresses, not even this one."""
+    """Seconds to give discovery if its answer is outdated, so that no node runs at any listed address."""
 
 
 class Wait(NamedTuple):

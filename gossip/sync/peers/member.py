@@ -56,7 +56,7 @@ class Member(NamedTuple):
     unlisted_since: float | None = None
     """Since when discovery has not listed the address, in monotonic seconds; None while discovery lists it."""
     is_younger: bool = False
-    """Whether discovery listed this node before the address, and no node has answered there: it is a new pod's."""
+    """Whether the address appeared in discovery after this node did, and has never answered. Its pod is starting."""
     refusal: str = ""
     """Why the address refused the latest request (`PeerFault.refusal`); empty if it did not."""
     is_leaving: bool = False

@@ -340,7 +340,7 @@ class Membership:
         self._update_member(address, lambda peer: peer.leaving(node_id, self._now()))
 
     def note_phase(self, node_id: int, is_copying: bool) -> None:
-        """Records whether a node says that it is copying. A node that has stopped never counts as copying again: its
+        """Records whether a node says that it is copying. Once it has said that it is not, that is final: its
         messages may arrive out of order, and it says that it is starting until it is ready."""
         if self._is_copying.get(node_id) in (False, is_copying):
             return

@@ -29,7 +29,7 @@ _TIMEOUT_SECONDS = 0.5
 
 
 class Readiness(Enum):
-    """What a node says about its map."""
+    """A peer's answer to `GET /readyz`, reduced to whether the peer has the map."""
 
     HAS_MAP = auto()
     STARTING = auto()

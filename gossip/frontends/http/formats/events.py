@@ -47,10 +47,11 @@ class EventEncoder:
         self._changes = store.changes
         self._index = FilterIndex()
         self._watchers: dict[WatchFilter, set[Wake]] = {}
-        self._turn_began = 0
-        """What `until` was before this pass of the streaming thread."""
+        self._previous_until = 0
+        """The sequence number of the last change that the previous pass served. Later changes are new in this pass."""
         self._matches: dict[WatchFilter, list[Change]] = {}
-        """For the filters that a change of this pass concerns: those changes, or the first page and one more."""
+        """This pass's new changes, by the filter that includes their keys. A list ends after `_PAGE_CHANGES` + 1
+        changes; the extra one shows that the page is not the last."""
         self.until = 0
         """The sequence number of the newest map change that watchers may be sent. It stays fixed during each pass of
         the streaming thread over the watchers, so that they can share the encoded events."""
@@ -70,21 +71,21 @@ class EventEncoder:
         The streaming thread calls this method before each pass over its clients.
         """
         self._store.flush_counters()
-        self._turn_began, self.until = self.until, self._changes.wake_after_latest()
+        self._previous_until, self.until = self.until, self._changes.wake_after_latest()
         self._clear_cache()
         self._matches = {}
         if self._watchers:
             self._wake_watchers()
 
     def _wake_watchers(self) -> None:
-        changes = self._changes.since(self._turn_began, self.until, MAX_CHANGES)
+        changes = self._changes.since(self._previous_until, self.until, MAX_CHANGES)
         for change in changes or ():
             for filter in self._index.matching(client_key(change.key)):
                 if len(matches := self._matches.setdefault(filter, [])) <= _PAGE_CHANGES:
                     matches.append(change)
         for filter in self._watchers if changes is None else self._matches:
             for wake in self._watchers[filter]:
-                wake(self._turn_began)
+                wake(self._previous_until)
 
     def subscribe(self, filter: WatchFilter, wake: Wake) -> None:
         """Has `wake` called in each further pass with a change that `filter` includes, or with a gap in the log."""
@@ -137,7 +138,7 @@ class EventEncoder:
         Returns the events and the last sequence number that they cover; None if the change log no longer reaches back
         to `number`. Of several changes of one key in a batch, only the last becomes an event.
         """
-        changes = self._matches.get(filter) if number == self._turn_began else None
+        changes = self._matches.get(filter) if number == self._previous_until else None
         has_all_matches = changes is not None and len(changes) <= _PAGE_CHANGES
         changes = changes or self._changes.since(number, self.until, _PAGE_CHANGES)
         if changes is None:

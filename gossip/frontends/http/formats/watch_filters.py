@@ -1,4 +1,4 @@
-"""What a watcher watches, and the index that finds the watchers of a changed key without looking at the others."""
+"""The key filters of `GET /watch`, and an index that finds the filters that include a given key."""
 
 from collections import Counter
 from collections.abc import Iterable
