@@ -13,7 +13,7 @@ from collections.abc import Callable
 from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.sync.wire.faults import error_fault
-from gossip.sync.wire.messages import PeerDead, PeerNoResponse, PeerTimedOut, PeerUnreachable
+from gossip.sync.wire.messages import HandshakeTimedOut, PeerDead, PeerNoResponse, PeerUnreachable
 
 RETRY_ROUND_TRIPS, MIN_RETRY_SECONDS = 3, 0.05
 """The timeout of the first attempt to connect: in RTTs, and its minimum in seconds. A second attempt gets the remaining
@@ -80,7 +80,7 @@ class Dialer:
             try:
                 connected = self._tls().wrap_socket(connected)
             except TimeoutError:
-                raise PeerTimedOut(f"{address} has not finished the TLS handshake in time") from None
+                raise HandshakeTimedOut(f"{address} has not finished the TLS handshake in time") from None
             except OSError as error:
                 raise error_fault(address, error) from None
         connected.setblocking(False)

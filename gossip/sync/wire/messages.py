@@ -63,6 +63,12 @@ class PeerUnreachable(PeerFault):
     kind = "peer not reachable"
 
 
+class HandshakeTimedOut(PeerTimedOut):
+    """The peer has accepted the connection, but has not finished the TLS handshake in time."""
+
+    kind = PeerUnreachable.kind  # to a new pod, such a peer looks dead, so the same alert must fire
+
+
 class PeerNoResponse(PeerUnreachable):
     """A connection attempt got no response from the peer's address, not even a refusal."""
 

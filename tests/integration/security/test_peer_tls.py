@@ -152,6 +152,16 @@ def test_slow_handshake_delays_no_one(authority: Authority) -> None:
         assert not select.select([slow], [], [], 0)[0], "the slow handshake is still pending"
 
 
+def test_peer_that_never_finishes_the_handshake_counts_as_not_reachable(authority: Authority) -> None:
+    """An MTU that is too small for a certificate looks like this. GossipcarPeerPortClosed counts this kind of fault."""
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        peers = f"--peers=127.0.0.1:{mute.getsockname()[1]}"
+        with RunningNode(HEALTH, FAST, peers, *authority.flags()) as node:
+            wait_until(lambda: "has not finished the TLS handshake in time" in node.log)
+            line = next(line for line in node.log.splitlines() if "TLS handshake" in line)
+    assert 'msg="peer not reachable"' in line
+
+
 def test_slow_handshake_is_disconnected(node: RunningNode) -> None:
     start = time.monotonic()
     with socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as slow:
