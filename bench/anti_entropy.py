@@ -14,9 +14,9 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from bench.common import argument_parser, verdict
-from gossip import settings
-from gossip.address import Address
+from gossip.config import settings
 from gossip.node import Node
+from gossip.parsing.address import Address
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits

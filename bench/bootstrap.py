@@ -23,8 +23,8 @@ from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
 from bench.servers import secret_file
 from bench.workloads import http_reply
-from gossip import settings
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
+from gossip.config import settings
 from gossip.node import Node
 from gossip.store.entries.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until

@@ -11,15 +11,15 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from docs.limits import LIMITS
+from gossip.config.settings import SETTINGS, TOPICS, load_settings
 from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
-from gossip.near_limit import Limit
 from gossip.node import Node
-from gossip.settings import SETTINGS, TOPICS, load_settings
+from gossip.observability.near_limit import Limit
 
 DOCS = Path(__file__).parent
 

@@ -1,6 +1,7 @@
 """The rows of `docs/limits.md`, with their numbers from the code. `generate.py` writes them into the page."""
 
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES
+from gossip.config.settings import load_settings
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.http.flags import MAX_FLAGS_BYTES
 from gossip.frontends.http.formats.encoding import MAX_JSON_BYTES
@@ -14,15 +15,14 @@ from gossip.frontends.redis.commands.sets import MAX_UNION_MEMBERS
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES, MAX_ARGS
 from gossip.frontends.redis.scripts import limits as scripts
 from gossip.net.limits import Limits
+from gossip.parsing.units import format_size
 from gossip.pubsub import broker
 from gossip.pubsub.batches import HEAD_BYTES, MAX_CHANNEL_BYTES
 from gossip.pubsub.subscriber_counts import MAX_QUERIES
-from gossip.settings import load_settings
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.entry import MAX_KEY_BYTES, MAX_TTL_SECONDS, MAX_TYPE_BYTES
 from gossip.store.keys import patterns
 from gossip.store.table import StoreLimits
-from gossip.units import format_size
 
 _DEFAULTS = load_settings({}, {})
 _OVER = "`OVERLIMIT`"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from gossip import near_limit
+from gossip.observability import near_limit
 from tests.support.fakes import FakeMonotonicClock
 from tests.support.programs import copy_web_programs
 
@@ -100,7 +100,8 @@ def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 def process_clock(monkeypatch: pytest.MonkeyPatch) -> FakeMonotonicClock:
     """Replaces `time.monotonic`, so that no code compares a fake time with the machine's uptime.
 
-    Parameters that default to it, and `gossip.metrics.monotonic`, were bound at import, so pass this clock to them.
+    Parameters that default to it, and `monotonic` in the metrics' module, were bound at import, so pass them this
+    clock.
     """
     clock = FakeMonotonicClock()
     monkeypatch.setattr(time, "monotonic", clock)

@@ -31,7 +31,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority
 from gossip.atomic.execution import Execution
 from gossip.atomic.messages import NODE_COUNTS, Request, Step, Vote
@@ -39,6 +38,7 @@ from gossip.atomic.participant import Entries, Participant, checksums, entry_key
 from gossip.atomic.reservations import LEASE_SECONDS, MAX_HOLD_SECONDS, Reservations
 from gossip.atomic.turns import Turns
 from gossip.clock import UnixMicros
+from gossip.parsing.address import Address
 from gossip.store.draft import Draft
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from gossip.address import Address
 from gossip.atomic.errors import AtomicFailed, KeysBusy
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.wait_setting import MAJORITY, WaitSetting
 

@@ -4,9 +4,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from gossip.address import Address
 from gossip.atomic.coordinator import Ask, Replies, Reply
 from gossip.atomic.messages import YES, decode_vote, encode_request
+from gossip.parsing.address import Address
 from gossip.sync import compat
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.wire import codec

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
 from gossip.cli.other_files import describe
-from gossip.json_fields import AmbiguousField, FieldNames
+from gossip.parsing.json_fields import AmbiguousField, FieldNames
 
 FORMAT, VERSION = "gossipcar-export", 1
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"

@@ -25,7 +25,7 @@ from gossip.cli import (
 )
 from gossip.cli.source_argument import names_server, without_passwords
 from gossip.client import Client
-from gossip.units import to_seconds
+from gossip.parsing.units import to_seconds
 
 COMMANDS = {
     "demo": "Start a cluster on this machine, and watch it sync",
@@ -333,7 +333,7 @@ def _parser(with_node_settings: bool) -> _Parser:
 
     doctor = add("doctor", _DOCTOR, "0 nothing is wrong; 1 a check found a problem; 2 wrong usage")
     if with_node_settings:
-        from gossip.settings import add_flags
+        from gossip.config.settings import add_flags
 
         add_flags(doctor)
     return parser

@@ -14,18 +14,10 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NoReturn
 
-from gossip import __version__, logs
-from gossip.address import ALL_INTERFACES, Address
-from gossip.allocator import configure_allocator
+from gossip import __version__
 from gossip.cli.source_argument import without_passwords
-from gossip.frontends.limits import files_needed
-from gossip.net.limits import raise_open_files_limit
-from gossip.net.listen import PortUnavailable
-from gossip.net.server import Server
-from gossip.node import Node
-from gossip.output import LineWriter
-from gossip.setting_warnings import USE_TOKEN_FILE
-from gossip.settings import (
+from gossip.config.setting_warnings import USE_TOKEN_FILE
+from gossip.config.settings import (
     DEFAULTS,
     ENVIRONMENT,
     SETTINGS,
@@ -35,7 +27,16 @@ from gossip.settings import (
     add_flags,
     load_settings,
 )
-from gossip.spelling import most_similar
+from gossip.container.allocator import configure_allocator
+from gossip.frontends.limits import files_needed
+from gossip.net.limits import raise_open_files_limit
+from gossip.net.listen import PortUnavailable
+from gossip.net.server import Server
+from gossip.node import Node
+from gossip.observability import logs
+from gossip.observability.output import LineWriter
+from gossip.parsing.address import ALL_INTERFACES, Address
+from gossip.parsing.spelling import most_similar
 from gossip.sync.peers.discovery import DnsUnavailable
 
 STOPPED, CANNOT_START, BAD_SETTING = 0, 1, 2

@@ -2,8 +2,8 @@
 
 import math
 
+from gossip.config.settings import Settings
 from gossip.net.limits import Limits
-from gossip.settings import Settings
 
 PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
 """Limits of the peer port: enough for a persistent connection from each of 64 peers, gossip rounds and probes. One IP

@@ -7,8 +7,8 @@ from abc import ABC, abstractmethod
 from typing import Any, Protocol
 
 from gossip.clock import MonotonicSeconds
-from gossip.metrics import RequestMetrics
 from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudgets
+from gossip.observability.metrics import RequestMetrics
 
 RECEIVE_BYTES = 16 * 1024
 """Bytes to read per `recv` while waiting for a request. Most requests fit, and each idle TLS connection holds a

@@ -5,9 +5,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from gossip.address import ALL_INTERFACES
 from gossip.net.limits import MemoryBudgets
 from gossip.net.server import Server
+from gossip.parsing.address import ALL_INTERFACES
 
 
 class PortUnavailable(Exception):

@@ -19,8 +19,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from gossip.address import ALL_INTERFACES
-from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
@@ -28,6 +26,8 @@ from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
 from gossip.net.poller import Poller
 from gossip.net.polling import taking_turns
 from gossip.net.tls import ServerTls, TlsConnection
+from gossip.observability.metrics import OTHER_METHOD, RequestMetrics
+from gossip.parsing.address import ALL_INTERFACES
 
 _SWEEP_SECONDS = 0.5
 """Seconds between the event loop's sweeps for connections that have timed out."""

@@ -24,9 +24,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossip import near_limit
 from gossip.clock import MICROS, HybridClock, MonotonicMicros
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import Entry, entry_size
 
 BATCH, NOTICE = b"~", b"?"

@@ -8,8 +8,8 @@ publications, sees to it that this node's earlier writes are on their way, and o
 
 from collections.abc import Callable
 
-from gossip import near_limit
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.pubsub.batches import BATCH, HEAD_BYTES, MAX_CHANNEL_BYTES, NOTICE, Batches, Publication
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.attributes import encode_attributes

@@ -23,9 +23,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import groupby
 from operator import attrgetter
 
-from gossip import near_limit
 from gossip.clock import MICROS, MonotonicMicros
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Notice, Publication
 from gossip.pubsub.bridge import Bridge
 from gossip.pubsub.errors import PublishBufferFull

@@ -19,9 +19,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, NamedTuple, NoReturn, TypeVar
 
+from gossip.config.settings import SettingError, Settings
 from gossip.security.secret_files import UnusableFile, read_secrets, read_tokens
 from gossip.security.signing import Signer
-from gossip.settings import SettingError, Settings
 
 CHECK_SECONDS = 1.0
 """Minimum seconds between two checks of whether a credential file has changed."""

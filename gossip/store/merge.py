@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.metrics import ReplicationLag
+from gossip.observability.metrics import ReplicationLag
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of
 from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of

@@ -16,9 +16,9 @@ Invariants:
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from gossip import near_limit
 from gossip.clock import HybridClock, UnixMicros
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import COUNTER, encode_shard, is_fold

@@ -13,11 +13,12 @@ from tests.support.nodes import ROOT
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["allocator", "bounded", "clock", "json_fields", "output", "spelling", "units"],
-    ["address", "logs", "metrics", "near_limit", "client"],
-    ["pod"],
-    ["settings", "store"],
-    ["memory_limit", "pubsub", "setting_warnings"],
+    ["bounded", "clock", "parsing"],
+    ["observability", "client"],
+    ["config"],
+    ["container"],
+    ["store"],
+    ["pubsub"],
     ["net", "security"],
     ["sync"],
     ["atomic"],
@@ -139,7 +140,7 @@ def test_only_doctor_and_the_import_from_redis_load_modules_of_the_node() -> Non
     trees = [ast.parse(path.read_text()) for path in paths]
     names = {node.module or "" for tree in trees for node in tree.body if isinstance(node, ast.ImportFrom)}
     ours = {".".join(name.split(".")[:2]) for name in names if name.split(".")[0] == "gossip"}
-    assert ours == {"gossip.client", "gossip.cli", "gossip.json_fields", "gossip.units"}
+    assert ours == {"gossip.client", "gossip.cli", "gossip.parsing"}
     assert [name for name in names if name.startswith("gossip.cli.redis_import")] == []
 
 

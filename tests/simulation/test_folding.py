@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.counters.pn_counter import is_fold
 from gossip.store.entries.attributes import PERSISTENT
 from tests.support.simulator.atomic import World

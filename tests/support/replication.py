@@ -3,10 +3,10 @@
 import random
 from collections import defaultdict, deque
 
-from gossip.address import Address
 from gossip.clock import MICROS
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.pubsub.broker import Broker
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient

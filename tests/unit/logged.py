@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.logs import Logfmt
+from gossip.observability.logs import Logfmt
 
 
 def logged(caplog: pytest.LogCaptureFixture) -> list[str]:

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import requests
 
+from gossip.config.settings import SettingError
 from gossip.node import Node
-from gossip.settings import SettingError
 from tests.support.nodes import wait_until
 from tests.unit.whole_node import get_from_client_port, make_node, running
 

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from gossip.config.settings import SETTINGS, Setting, SettingError, load_settings
 from gossip.net.http.response import StreamResponse
-from gossip.settings import SETTINGS, Setting, SettingError, load_settings
 from tests.unit.frontends.http.api import Api, outcome
 
 NUMBERS = st.sampled_from([

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import requests
 
+from gossip.config.settings import load_settings
 from gossip.node import Node
-from gossip.settings import load_settings
 
 
 def make_node(**environ: str) -> Node:

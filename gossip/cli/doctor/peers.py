@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-from gossip.address import Address
 from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.clock import MICROS, wall_micros
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
+from gossip.config.settings import Settings
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
-from gossip.settings import Settings
 from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient, Reply

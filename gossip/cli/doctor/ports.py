@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from gossip.address import ALL_INTERFACES, Address
 from gossip.cli.doctor import OK, Finding, ok, warning, wrong
 from gossip.cli.doctor.peers import PeerCheck, connection_problem
 from gossip.cli.doctor.reports import (
@@ -23,12 +22,13 @@ from gossip.cli.doctor.reports import (
 )
 from gossip.cli.doctor.usage import check_growth
 from gossip.client import Client, GossipcarError, RequestRefused
+from gossip.config.settings import FALLBACK_CLIENT_PORT, Settings
 from gossip.frontends.limits import PEER_LIMITS
 from gossip.net.http.request import Endpoint
 from gossip.net.http.response import text_response
 from gossip.net.http.server import HttpServer
 from gossip.net.listen import PortUnavailable, open_servers
-from gossip.settings import FALLBACK_CLIENT_PORT, Settings
+from gossip.parsing.address import ALL_INTERFACES, Address
 from gossip.sync.wire.messages import (
     NotAdmitted,
     NotAuthenticated,

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from gossip.cli.doctor import Finding, ok, warning, wrong
-from gossip.near_limit import WARN_FROM
+from gossip.observability.near_limit import WARN_FROM
 from gossip.sync.peers.peer_stats import LASTING_SECONDS, SyncState
 
 _NEARLY_FULL = 0.9

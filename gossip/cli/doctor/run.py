@@ -14,18 +14,18 @@ import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from gossip.address import Address
 from gossip.cli import DONE, NEGATIVE, write_line
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.cli.doctor.peers import NameLookup, PeerCheck
 from gossip.cli.doctor.ports import PortCheck
+from gossip.config.setting_warnings import find_setting_warnings
+from gossip.config.settings import SETTINGS, SettingError, Settings, load_settings
+from gossip.container.memory_limit import MemoryLimit
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds import read_seeds
 from gossip.frontends.limits import files_needed, max_client_connections
-from gossip.memory_limit import MemoryLimit
 from gossip.net.limits import raise_open_files_limit
-from gossip.setting_warnings import find_setting_warnings
-from gossip.settings import SETTINGS, SettingError, Settings, load_settings
+from gossip.parsing.address import Address
 from gossip.sync.push.links import MAX_LINKS
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 

@@ -6,7 +6,7 @@ from typing import Any
 from gossip.cli.doctor import Finding, ok, warning
 from gossip.cli.progress import count
 from gossip.client import Client, GossipcarError
-from gossip.near_limit import WARN_FROM, Limit
+from gossip.observability.near_limit import WARN_FROM, Limit
 
 _TIMEOUT_SECONDS = 60.0
 """Seconds that the node gets for its walk through all keys."""

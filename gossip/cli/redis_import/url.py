@@ -7,9 +7,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from urllib.parse import unquote, unquote_to_bytes
 
-from gossip.address import Address, parse_address
 from gossip.cli import WrongUsage
-from gossip.spelling import fold
+from gossip.parsing.address import Address, parse_address
+from gossip.parsing.spelling import fold
 
 AUTH_VARIABLE = "REDISCLI_AUTH"
 """The environment variable with the password for a URL that has none, as for `redis-cli`."""

@@ -30,7 +30,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-from gossip.address import Address
 from gossip.frontends.connection.input_share import InputShare
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
@@ -47,6 +46,7 @@ from gossip.net.blocking import blocking_allowed
 from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.parsing.address import Address
 from gossip.store.errors import WriteRefused
 
 Reply = TypeVar("Reply")

@@ -21,8 +21,8 @@ from collections.abc import Callable, Iterable
 
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.connection.shares import ShareHolder, Shares
-from gossip.metrics import Counter
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.observability.metrics import Counter
 
 MIB = 2**20
 

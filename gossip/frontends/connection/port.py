@@ -5,14 +5,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from gossip.config.settings import Settings
 from gossip.frontends.connection.login import Tokens, no_tokens
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.limits import command_port_limits
 from gossip.frontends.services import Services
-from gossip.metrics import OTHER_METHOD, RequestMetrics
 from gossip.net.listen import open_servers
 from gossip.net.server import ConnectionClass, Server
-from gossip.settings import Settings
+from gossip.observability.metrics import OTHER_METHOD, RequestMetrics
 from gossip.sync.push.wait_setting import NO_WAIT, WaitSetting
 
 log = logging.getLogger("gossipcar.serving")

@@ -21,7 +21,7 @@ from gossip.frontends.connection.output import SHARED_BYTES, Chunk, Output, with
 from gossip.frontends.connection.port import Port
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
-from gossip.metrics import OTHER_METHOD, Tally
+from gossip.observability.metrics import OTHER_METHOD, Tally
 from gossip.sync.push.acks import Acks, PendingWrite
 from gossip.sync.push.wait_setting import WaitSetting
 

@@ -19,11 +19,11 @@ import re
 from collections.abc import Callable, Collection
 from functools import lru_cache
 
-from gossip.address import is_ip
 from gossip.frontends.http.routes import failing_endpoint
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Endpoint, Request, Router
 from gossip.net.http.response import Feed, Headers, Response, StreamResponse
+from gossip.parsing.address import is_ip
 
 ANY = "*"
 """The entry in CLIENT_HOSTS that allows every Host header."""

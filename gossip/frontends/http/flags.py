@@ -10,7 +10,6 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from gossip import near_limit
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
@@ -22,10 +21,11 @@ from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
 from gossip.keyspace.effect import NONE, READ
-from gossip.near_limit import Limit
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import Entry
 
 PREFIX = b"flags/"

@@ -17,8 +17,8 @@ from collections.abc import Callable, Iterable, Sequence
 from urllib.parse import quote
 
 from gossip.clock import MonotonicSeconds
-from gossip.near_limit import REMEMBER_SECONDS
 from gossip.net.http.response import Response
+from gossip.observability.near_limit import REMEMBER_SECONDS
 
 MAX_WARNINGS = 10
 """The most names in one response's headers. Their size stays within the 4 KiB that proxies allow for headers."""

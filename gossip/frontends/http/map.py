@@ -5,7 +5,6 @@
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from gossip import near_limit
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.formats.encoding import (
@@ -28,12 +27,13 @@ from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
-from gossip.near_limit import Limit
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES
 from gossip.net.http.request import Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining

@@ -14,13 +14,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
 from gossip import __version__
+from gossip.config.settings import FALLBACK_CLIENT_PORT
 from gossip.frontends.http.flags import EVENTS_PATH, FLAGS_PATH
 from gossip.frontends.http.formats.encoding import JSON
 from gossip.frontends.http.formats.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.frontends.http.parameters import COUNT, FORMAT, KEY, SECONDS_TO_LIVE, STRING, Parameter, Spec, array
 from gossip.frontends.http.reports.status import HTML
 from gossip.net.http.response import OCTET_STREAM, TEXT
-from gossip.settings import FALLBACK_CLIENT_PORT
 
 Query = list[Spec]
 """The OpenAPI form of a route's query parameters."""

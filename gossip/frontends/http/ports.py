@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from gossip.config.settings import FALLBACK_CLIENT_PORT, Settings
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, Router
@@ -11,7 +12,6 @@ from gossip.net.http.connection import Connection, LoggedConnection
 from gossip.net.http.server import HttpServer
 from gossip.net.listen import open_servers
 from gossip.security.credentials import Credentials
-from gossip.settings import FALLBACK_CLIENT_PORT, Settings
 
 
 def open_health_port(settings: Settings, services: ApiServices) -> list[HttpServer]:

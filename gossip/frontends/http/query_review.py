@@ -18,7 +18,7 @@ from gossip.frontends.http.formats.parameters import decode
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
 from gossip.net.http.parser import RequestHead
-from gossip.spelling import fold, most_similar
+from gossip.parsing.spelling import fold, most_similar
 
 _OTHER_NAMES = {
     "k": "k key keys name",

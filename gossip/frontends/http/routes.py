@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from gossip.config.settings import DEFAULT_PEER_PORT
 from gossip.frontends.http import parameters
 from gossip.frontends.http.flags import (
     EVENTS_PATH,
@@ -47,7 +48,6 @@ from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
-from gossip.settings import DEFAULT_PEER_PORT
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.http_heads import EXCHANGE_PATH
 

@@ -3,12 +3,12 @@
 import os
 
 from gossip.clock import wall_micros
+from gossip.config.settings import SettingError, Settings
 from gossip.frontends.http.formats.json_input import FOR_SECONDS_USE_TTL, parse_items
 from gossip.frontends.http.formats.text import to_utf8
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.keyspace.attributes import Item
 from gossip.net.http.response import HttpError
-from gossip.settings import SettingError, Settings
 
 _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 """The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.

@@ -25,7 +25,6 @@ from gossip.frontends.http.formats.parameters import parse_query, parse_switch, 
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
-from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,
@@ -35,6 +34,7 @@ from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
+from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.store.entries.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
 from gossip.store.errors import WriteRefused
 

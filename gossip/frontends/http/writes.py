@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS
+from gossip.config.settings import PEER_COUNT
 from gossip.frontends.http.formats.conditions import condition_failed
 from gossip.frontends.http.formats.parameters import key_error, parse_seconds
 from gossip.frontends.http.services import ApiServices
@@ -26,7 +27,6 @@ from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
-from gossip.settings import PEER_COUNT
 from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS
 from gossip.store.errors import (

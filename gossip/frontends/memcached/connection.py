@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, NoReturn, cast
 
 from gossip.atomic.errors import AtomicFailed
+from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
@@ -31,11 +32,10 @@ from gossip.keyspace.effect import IN_PLACE, NONE, OVERWRITE, READ, Effect, Trai
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
-from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
+from gossip.observability.metrics import OTHER_METHOD
 from gossip.security.credentials import Credentials
-from gossip.settings import Settings
 from gossip.store.errors import StoreDraining, WriteRefused
 from gossip.sync.push.wait_setting import WaitSetting
 

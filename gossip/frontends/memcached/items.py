@@ -31,8 +31,8 @@ from gossip.keyspace.attributes import (
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keys import InvalidKey
 from gossip.keyspace.keyspace import Keyspace, is_absent
-from gossip.metrics import LabelledCounter
 from gossip.net.blocking import require_worker
+from gossip.observability.metrics import LabelledCounter
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS, Entry, last_use, version_of

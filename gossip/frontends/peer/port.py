@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from gossip.config.settings import Settings
 from gossip.frontends.http.routes import HEALTH_ROUTES, Route, Router
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.limits import PEER_LIMITS
@@ -11,7 +12,6 @@ from gossip.net.http.server import HttpServer
 from gossip.net.listen import open_servers
 from gossip.net.tls import ServerTls
 from gossip.security.credentials import Credentials
-from gossip.settings import Settings
 from gossip.sync.peers.admission import TOKEN_HASH_PATH
 from gossip.sync.wire.messages import TlsFailed
 

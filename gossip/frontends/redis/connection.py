@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
+from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
@@ -47,7 +48,6 @@ from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
 from gossip.net.server import Server
 from gossip.security.credentials import Credentials
-from gossip.settings import Settings
 from gossip.store.errors import WriteRefused
 from gossip.sync.push.wait_setting import WaitSetting
 

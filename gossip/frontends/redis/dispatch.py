@@ -2,7 +2,6 @@
 
 from functools import partial
 
-from gossip import near_limit
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Chunk
 from gossip.frontends.connection.port import Port
@@ -21,8 +20,9 @@ from gossip.keyspace.effect import READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
-from gossip.near_limit import Limit
 from gossip.net.connection import COALESCE_BYTES
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.errors import WriteRefused
 
 

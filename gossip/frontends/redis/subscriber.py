@@ -4,10 +4,10 @@ import logging
 from collections import deque
 from collections.abc import Sequence
 
-from gossip import near_limit
 from gossip.frontends.connection.memory import MIB, Account
 from gossip.frontends.redis.resp.replies import OverLimit, Push
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import SUBSCRIPTION_BYTES, Broker, Wake
 

@@ -4,7 +4,6 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from gossip import near_limit
 from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.spec import CommandSpec
@@ -13,7 +12,8 @@ from gossip.frontends.redis.resp.replies import CommandError, OverLimit
 from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, READ_WRITE, Effect
 from gossip.keyspace.keys import check_key
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
 """The most commands, and bytes, in one transaction. The bytes include the memory overhead of each argument."""

@@ -2,10 +2,10 @@
 
 from collections.abc import Hashable, Iterable
 
-from gossip import near_limit
 from gossip.frontends.redis.resp.replies import OverLimit
 from gossip.keyspace.keyspace import Keyspace
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 MAX_WATCHED_KEYS, MAX_WATCHED_BYTES = 5_000, 2 * 2**20
 """The most keys that one connection watches, and the most bytes of memory that the keys and their versions take."""

@@ -19,8 +19,6 @@ import time
 from functools import partial
 from typing import Any, NamedTuple, Protocol
 
-from gossip.address import Address
-from gossip.metrics import OTHER_METHOD
 from gossip.net.connection import COALESCE_BYTES, TURN_SECONDS, Host
 from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.http.parser import RequestHead
@@ -29,6 +27,8 @@ from gossip.net.http.reader import IncompleteRequest, request_timeout
 from gossip.net.http.request import Endpoint, Request
 from gossip.net.http.request_cache import RequestCache, Routing
 from gossip.net.http.response import AwaitedEvent, HttpError, Response, StreamResponse, encode_head, text_response
+from gossip.observability.metrics import OTHER_METHOD
+from gossip.parsing.address import Address
 
 _MAX_LOGGED_CHARACTERS = 200
 """The access log truncates a request's path, and its query, to this many characters."""

@@ -12,10 +12,10 @@ import re
 from collections.abc import Callable, Iterable
 
 from gossip.bounded import BoundedDict
-from gossip.metrics import method_label
 from gossip.net.http.parser import RequestHead, parse_head
 from gossip.net.http.request import Endpoint, Router
 from gossip.net.limits import Limits
+from gossip.observability.metrics import method_label
 
 _MAX_CACHED_HEADS = 1024
 _MAX_CACHED_HEAD_BYTES = 1024

@@ -8,13 +8,13 @@ parser takes longer than a whole GET.
 from collections.abc import Callable, Iterable
 from http.server import ThreadingHTTPServer
 
-from gossip.metrics import RequestMetrics
 from gossip.net.http.connection import Connection
 from gossip.net.http.request import Router
 from gossip.net.http.request_cache import RequestCache
 from gossip.net.limits import Limits, MemoryBudgets
 from gossip.net.server import ConnectionClass, Server
 from gossip.net.tls import ServerTls
+from gossip.observability.metrics import RequestMetrics
 
 
 class HttpServer(Server, ThreadingHTTPServer):

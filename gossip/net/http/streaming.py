@@ -21,13 +21,13 @@ from functools import partial
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import NamedTuple
 
-from gossip import near_limit
-from gossip.near_limit import Limit
 from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
 from gossip.net.polling import Waker
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from itertools import groupby
 from typing import TypeVar
 
-from gossip import near_limit
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -6,9 +6,9 @@ import threading
 import time
 from collections.abc import Callable
 
-from gossip import near_limit
-from gossip.allocator import release_free_memory
 from gossip.clock import MICROS, MonotonicSeconds
+from gossip.container.allocator import release_free_memory
+from gossip.observability import near_limit
 from gossip.store.store import Store
 
 log = logging.getLogger("gossipcar.sweeper")

@@ -10,9 +10,9 @@ policy, there was a sign of a map, or discovery couldn't tell whether peers exis
 import math
 from collections.abc import Callable, Sequence
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.sync.bootstrap.verdicts import (
     STALL_TIMEOUT_SECONDS,
     STRICT,

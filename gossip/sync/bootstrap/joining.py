@@ -15,8 +15,8 @@ Invariants:
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from gossip.address import Address
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership

@@ -16,8 +16,8 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto
 
-from gossip.address import Address
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.sync.bootstrap.copying import Copy, shortfall_of
 from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.peers.discovery import AnyDiscovery

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness

@@ -24,8 +24,8 @@ import time
 from collections.abc import Callable, Sequence
 from http.client import HTTPConnection, HTTPException
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
+from gossip.parsing.address import Address
 from gossip.sync.peers.discovery import AnyDiscovery
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
 

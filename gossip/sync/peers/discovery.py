@@ -28,9 +28,9 @@ from ipaddress import ip_address
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from gossip.address import Address, is_ip
-from gossip.logs import log_recovery
-from gossip.settings import Settings
+from gossip.config.settings import Settings
+from gossip.observability.logs import log_recovery
+from gossip.parsing.address import Address, is_ip
 
 if TYPE_CHECKING:
     import dns.name

@@ -45,9 +45,9 @@ import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.logs import log_recovery
+from gossip.observability.logs import log_recovery
+from gossip.parsing.address import Address
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership_view import MembershipView, Roster
 from gossip.sync.peers.peer_stats import PeerStatsTable

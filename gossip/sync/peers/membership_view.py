@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.peers.member import Member
 from gossip.sync.wire.messages import State
 

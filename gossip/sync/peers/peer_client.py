@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from random import getrandbits
 from typing import NamedTuple
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds, wall_micros
-from gossip.logs import FaultReporter, faults_log
-from gossip.metrics import Metrics
+from gossip.observability.logs import FaultReporter, faults_log
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.sync import compat
 from gossip.sync.peers.member import Member
 from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership

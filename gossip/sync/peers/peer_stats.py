@@ -13,8 +13,8 @@ from collections.abc import Callable, Collection, Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from gossip.address import Address
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0

@@ -5,8 +5,8 @@ import re
 from contextlib import suppress
 from enum import Enum, auto
 
-from gossip.address import Address
-from gossip.settings import DEFAULT_HEALTH_PORT, Settings
+from gossip.config.settings import DEFAULT_HEALTH_PORT, Settings
+from gossip.parsing.address import Address
 from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.faults import BUSY
 from gossip.sync.wire.http_heads import MAX_ERROR_BYTES

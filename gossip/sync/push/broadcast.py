@@ -25,8 +25,8 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import NamedTuple
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
+from gossip.parsing.address import Address
 from gossip.pubsub.batches import BATCH
 from gossip.store.entries.attributes import is_renewable
 from gossip.sync.anti_entropy import AntiEntropy

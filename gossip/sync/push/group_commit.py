@@ -23,7 +23,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.outbox import GROUP_KEYS, Outbox
 from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership

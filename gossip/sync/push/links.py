@@ -24,9 +24,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from operator import attrgetter
 
-from gossip.address import Address
 from gossip.clock import MonotonicSeconds
 from gossip.net.polling import READ, WRITE, Waker, new_selector
+from gossip.parsing.address import Address
 from gossip.sync import compat
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from gossip.clock import MonotonicSeconds
-from gossip.metrics import Metrics
+from gossip.observability.metrics import Metrics
 from gossip.pubsub.bridge import Bridge
 from gossip.store.outbox import BATCH_KEYS, BULK_KEYS, GROUP_KEYS
 from gossip.store.store import Store

@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from gossip.address import Address
 from gossip.net.polling import taking_turns, wake_after_turn
+from gossip.parsing.address import Address
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy

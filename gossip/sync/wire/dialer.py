@@ -10,8 +10,8 @@ import ssl
 import time
 from collections.abc import Callable
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
+from gossip.parsing.address import Address
 from gossip.sync.wire.faults import error_fault
 from gossip.sync.wire.messages import HandshakeTimedOut, PeerDead, PeerNoResponse, PeerUnreachable
 

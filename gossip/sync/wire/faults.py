@@ -15,7 +15,7 @@ Invariant: an outcome that no other row names has a `PeerFault.refusal`, so that
 import re
 import ssl
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.security.signing import SignatureError
 from gossip.sync.wire.codec import DecompressionError, MalformedMessage
 from gossip.sync.wire.http_heads import ResponseHead

@@ -3,8 +3,8 @@
 import re
 from typing import NamedTuple
 
-from gossip.address import Address
 from gossip.net.http.response import TEXT
+from gossip.parsing.address import Address
 from gossip.security.signing import SIGNATURE_HEADER
 from gossip.sync.wire.codec import CONTENT_ENCODING, CONTENT_TYPE
 

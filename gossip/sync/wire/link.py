@@ -18,8 +18,8 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from gossip.address import Address
 from gossip.clock import MonotonicSeconds
+from gossip.parsing.address import Address
 from gossip.security.signing import Challenge, NonceSequence
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, parse_head

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.table import StoreLimits

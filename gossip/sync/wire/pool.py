@@ -16,8 +16,8 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import TypeVar
 
-from gossip.address import Address
 from gossip.net.body import receive_body
+from gossip.parsing.address import Address
 from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.http_heads import ResponseHead, body_length, parse_head
 from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, SECONDS_PER_BYTE

@@ -9,9 +9,9 @@ from contextlib import suppress
 from itertools import groupby
 from urllib.request import BaseHandler, OpenerDirector, Request
 
-from gossip.address import Address
 from gossip.bounded import BoundedDict
-from gossip.metrics import Metrics
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
 from gossip.sync.wire.codec import CONTENT_ENCODING, MAGIC, DecompressionError, compress, decompress, encode_chunks
 from gossip.sync.wire.dialer import ClientTls, Dialer, speaks_tls

@@ -6,8 +6,8 @@ import dns.name
 import dns.rcode
 import dns.resolver
 
-from gossip import settings
 from gossip.cli.doctor.peers import NameLookup
+from gossip.config import settings
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
 
 PORT_53 = "check that the DNS servers run, and that network policies allow port 53"

@@ -98,7 +98,7 @@ def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
 
 @pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["on the event loop", "on a worker"])
 def test_duration_includes_the_arrival_of_all_chunks_but_no_idle_time(endpoint, process_clock, monkeypatch):
-    monkeypatch.setattr("gossip.metrics.monotonic", process_clock)
+    monkeypatch.setattr("gossip.observability.metrics.monotonic", process_clock)
     with serving(endpoint) as server, connect(server) as client:
         for count in (2, 4):
             process_clock.now += 5

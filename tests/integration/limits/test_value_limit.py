@@ -5,7 +5,7 @@ import random
 
 import requests
 
-from gossip.settings import load_settings
+from gossip.config.settings import load_settings
 from gossip.store.table import StoreLimits
 from tests.support.cluster import BackgroundWrites, cluster, have_equal_stores, peers_flag
 from tests.support.nodes import RunningNode, wait_until

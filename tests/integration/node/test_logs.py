@@ -166,8 +166,8 @@ def test_node_serves_requests_while_its_log_cannot_be_written() -> None:
 FAILURES = """
 import atexit, sys, threading, warnings
 sys.path.insert(0, sys.argv[1])
-from gossip import logs
-from gossip.output import LineWriter
+from gossip.observability import logs
+from gossip.observability.output import LineWriter
 errors = LineWriter(sys.stderr)
 atexit.register(errors.close)
 logs.configure("info", "logfmt", errors)

@@ -10,15 +10,15 @@ from functools import partial
 
 import pytest
 
-from gossip.address import Address
 from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Request, Step
 from gossip.atomic.round_trip import RoundTrip
 from gossip.frontends.peer.port import PEER_ROUTES
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.pubsub.broker import Broker
 from gossip.security.signing import Signer
 from gossip.store.entries.entry import Entry

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.wire.messages import (
     PeerFault,
     PeerUnreachable,

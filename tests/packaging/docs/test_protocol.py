@@ -2,8 +2,8 @@
 
 import re
 
-from gossip.address import Address
 from gossip.clock import HybridClock
+from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.store.entries.entry import Entry
 from gossip.store.merkle import fingerprint, leaf_of

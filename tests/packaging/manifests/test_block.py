@@ -3,7 +3,7 @@
 import pytest
 
 from gossip import __version__
-from gossip.settings import SETTINGS
+from gossip.config.settings import SETTINGS
 from tests.packaging.manifests import rules
 from tests.packaging.manifests.documented import (
     BLOCK,

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from gossip.settings import DEFAULT_PEER_PORT, SETTINGS
+from gossip.config.settings import DEFAULT_PEER_PORT, SETTINGS
 from tests.support.nodes import ROOT, RunningNode
 
 TEXT = (ROOT / "Dockerfile").read_text()

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.settings import DEFAULT_HEALTH_PORT, load_settings
+from gossip.config.settings import DEFAULT_HEALTH_PORT, load_settings
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, load, only, render
 from tests.packaging.manifests.network_policy import allows_ingress
 from tests.packaging.manifests.rules import violations

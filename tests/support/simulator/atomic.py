@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
 
-from gossip.address import Address
 from gossip.atomic.coordinator import LocalNode
 from gossip.atomic.errors import Unconfirmed
 from gossip.atomic.execution import Execution
@@ -26,8 +25,9 @@ from gossip.atomic.scheduler import Environment, Scheduler
 from gossip.atomic.turns import Turns
 from gossip.clock import MICROS, HybridClock
 from gossip.keyspace.atomic import RESERVE_SECONDS
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, children
 from gossip.store.table import StoreLimits

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault
 from gossip.sync.wire.transport import Transport

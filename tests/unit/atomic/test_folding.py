@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from gossip.address import Address
 from gossip.atomic import coordinator, folding
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import atomic
 from gossip.keyspace.effect import INCREMENT
 from gossip.keyspace.policy import ALLKEYS_LRU, VOLATILE_LRU
+from gossip.parsing.address import Address
 from gossip.store.entries.attributes import PERSISTENT, encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync import compat

@@ -6,12 +6,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from gossip import near_limit
 from gossip.atomic import found_keys, late_deletes, messages
 from gossip.atomic.errors import TooManyKeys, Unconfirmed
 from gossip.atomic.messages import Step
 from gossip.keyspace import executor
 from gossip.keyspace.effect import ATOMIC, SCRIPT
+from gossip.observability import near_limit
 from tests.support.nodes import wait_until
 from tests.support.timeouts import ENDLESS
 from tests.unit.frontends.redis.serving import serving

@@ -3,12 +3,12 @@ from typing import Any
 
 import pytest
 
-from gossip.address import Address
 from gossip.cli.doctor import warning, wrong
 from gossip.cli.doctor.peers import check_reply
 from gossip.cli.doctor.reports import check_agreement, check_refusals, check_releases, check_store
 from gossip.cli.doctor.run import check_scripts, check_waits
-from gossip.settings import load_settings
+from gossip.config.settings import load_settings
+from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync.peers.peer_client import Reply
@@ -140,7 +140,9 @@ def test_running_peers_of_older_releases_are_a_warning() -> None:
     ],
 )
 def test_doctor_says_whether_the_redis_port_runs_scripts(environ, has_lupa, start, monkeypatch) -> None:
-    monkeypatch.setattr("gossip.settings.find_spec", lambda name: has_lupa)  # the quick tests run without lupa, too
+    monkeypatch.setattr(
+        "gossip.config.settings.find_spec", lambda name: has_lupa
+    )  # the quick tests run without lupa, too
     (finding,) = check_scripts(load_settings({}, {"REDIS_PORT": "6379", **environ}))
     assert str(finding).startswith(start)
     assert [*check_scripts(load_settings({}, environ))] == []

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from gossip import __version__, logs
+from gossip import __version__
 from gossip.cli import run_node
 from gossip.cli.run_node import main
-from gossip.settings import SETTINGS
+from gossip.config.settings import SETTINGS
+from gossip.observability import logs
 
 USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"
 

@@ -15,13 +15,13 @@ from typing import NamedTuple
 import pytest
 
 from gossip.atomic.participant import entry_keys
+from gossip.config.settings import load_settings
 from gossip.frontends.http.ports import open_client_port
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_TABLE
 from gossip.frontends.redis.command_table import COMMANDS as REDIS_TABLE
 from gossip.frontends.redis.command_table import keys_of
 from gossip.frontends.redis.commands.spec import InTransaction
-from gossip.settings import load_settings
 from gossip.store.table import StoreLimits
 from tests.support.resp import Client
 from tests.unit.frontends.http.api import Api

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from gossip.config.settings import SettingError, load_settings
 from gossip.security.credentials import load_credentials
-from gossip.settings import SettingError, load_settings
 
 SECRET = b"0123456789abcdef"
 NO_TOKEN = "is not a token; use printable ASCII characters without spaces"

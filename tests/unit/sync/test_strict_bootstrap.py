@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.merge import MergeResult
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.discovery import DnsDiscovery

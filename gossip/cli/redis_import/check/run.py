@@ -7,7 +7,7 @@ from gossip.cli.progress import progress
 from gossip.cli.redis_import.check.survey import survey
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.cli.redis_import.server import Server
-from gossip.settings import SettingError, load_settings
+from gossip.config.settings import SettingError, load_settings
 
 
 def run_check(server: Server) -> int:

@@ -8,7 +8,7 @@ from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBER
 from gossip.cli.redis_import.keys import TYPES, Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server
 from gossip.cli.redis_import.values import ValueReader
-from gossip.near_limit import WARN_FROM
+from gossip.observability.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
 
 _INFO_SECTIONS = "server", "clients", "memory", "persistence", "stats", "replication"

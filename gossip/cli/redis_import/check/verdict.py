@@ -19,12 +19,12 @@ from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Group
 from gossip.cli.redis_import.keys import Obstacle
+from gossip.config.settings import SCRIPTS_NEED_LUPA, Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
 from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, EvictionPolicy
-from gossip.near_limit import WARN_FROM
-from gossip.settings import SCRIPTS_NEED_LUPA, Settings
+from gossip.observability.near_limit import WARN_FROM
+from gossip.parsing.units import format_size
 from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
-from gossip.units import format_size
 
 UNKNOWN = "unknown"
 """The level of a finding about something that the server did not tell."""

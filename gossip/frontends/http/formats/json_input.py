@@ -18,13 +18,13 @@ from gossip.frontends.http.formats.encoding import validate_content_type
 from gossip.frontends.http.formats.parameters import validate_key
 from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
-from gossip.json_fields import AmbiguousField, FieldNames
 from gossip.keyspace.attributes import (
     Item,
     make_attributes,
 )
 from gossip.net.http.response import HttpError
-from gossip.spelling import fold, most_similar
+from gossip.parsing.json_fields import AmbiguousField, FieldNames
+from gossip.parsing.spelling import fold, most_similar
 
 MAX_ITEMS = 1_000
 """Maximum number of keys in one bulk write. A write of this size blocks other writes for about 10 ms."""

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Sequence
 from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.resp.replies import CommandError, Unsupported
 from gossip.keyspace.keyspace import Keyspace
-from gossip.metrics import Metrics
+from gossip.observability.metrics import Metrics
 from gossip.store.entries.entry import Entry
 from gossip.store.keys.databases import DATABASES, database_prefix, prefix_of_database
 from gossip.store.keys.key_filter import KeyFilter

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
-from gossip import near_limit
 from gossip.frontends.redis.commands.arguments import (
     SYNTAX_ERROR,
     check_pattern,
@@ -17,7 +16,8 @@ from gossip.keyspace.attributes import (
     attributes_like,
 )
 from gossip.keyspace.keyspace import SCAN_CURSORS
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import Entry
 from gossip.store.keys.key_filter import ALL_KEYS
 from gossip.store.keys.listing import MAX_SCAN_KEYS

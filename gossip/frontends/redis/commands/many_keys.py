@@ -9,13 +9,13 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from gossip import near_limit
-from gossip.allocator import release_free_memory
+from gossip.container.allocator import release_free_memory
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.resp.replies import OneTimeList, Reply, ReplyTooLarge, size_of
 from gossip.keyspace.keyspace import MAX_SHORT_READS
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.value_types import STRING
 
 Names = Sequence[bytes]

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
 
-from gossip import near_limit
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.redis.commands import collection
 from gossip.frontends.redis.commands.arguments import SYNTAX_ERROR, parse_integer
@@ -12,7 +11,8 @@ from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.expiry import stored_expiry
 from gossip.frontends.redis.resp.bulk_strings import NAMES, StoredStrings
 from gossip.frontends.redis.resp.replies import CommandError, OverLimit, Reply, SetReply
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import SET
 

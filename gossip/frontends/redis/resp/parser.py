@@ -7,13 +7,13 @@ import re
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
-from gossip import near_limit
 from gossip.frontends.connection.cross_protocol import is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Reading
 from gossip.frontends.redis.resp.inline import split_inline
 from gossip.frontends.redis.resp.replies import bulk_header
-from gossip.near_limit import Limit
 from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 MAX_ARGS = 250_000
 """The most arguments of one command. A byte limit is not enough: short arguments take many times their length."""

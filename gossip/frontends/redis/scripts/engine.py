@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from gossip import near_limit
-from gossip.allocator import release_free_memory
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
+from gossip.config.settings import SCRIPTS_NEED_LUPA
+from gossip.container.allocator import release_free_memory
 from gossip.frontends.redis.resp.replies import OK, CommandError, OverLimit, Reply, Unsupported
 from gossip.frontends.redis.scripts.cache import MAX_CACHED_SCRIPTS, Script, ScriptCache, parse_script, sha1hex
 from gossip.frontends.redis.scripts.limits import (
@@ -33,10 +33,10 @@ from gossip.frontends.redis.scripts.limits import (
     OutOfMemory,
     TooManyScripts,
 )
-from gossip.near_limit import Limit
 from gossip.net.blocking import may_block, require_worker
 from gossip.net.errors import NeedsThread
-from gossip.settings import SCRIPTS_NEED_LUPA
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 if TYPE_CHECKING:
     from gossip.frontends.redis.scripts.interpreter import Interpreter, KeysAndArgs, RunCommand

@@ -16,13 +16,13 @@ from typing import Any
 
 from lupa.lua51 import LuaError, LuaRuntime
 
-from gossip import near_limit
 from gossip.frontends.redis.commands.info import VERSION
 from gossip.frontends.redis.resp.replies import CommandError, Reply, encode, size_of
 from gossip.frontends.redis.scripts.cache import Script, sha1hex
 from gossip.frontends.redis.scripts.limits import MAX_SCRIPT_MEMORY_BYTES, Budget, OutOfMemory
-from gossip.near_limit import Limit
 from gossip.net.blocking import may_block, require_worker
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 _MAX_KEPT_BYTES = 2**20
 """An interpreter that holds more bytes than this between two scripts, mostly compiled scripts, is not used again."""

@@ -6,13 +6,13 @@ No error's code is ERR, which phpredis would turn into `false` instead of throwi
 import math
 import time
 
-from gossip import near_limit
 from gossip.atomic.reservations import MAX_HOLD_SECONDS
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.redis.resp.replies import CommandError
-from gossip.near_limit import Limit
 from gossip.net.blocking import may_block, require_worker
 from gossip.net.errors import NeedsThread
+from gossip.observability import near_limit
+from gossip.observability.near_limit import Limit
 
 MAX_SCRIPT_WALL_SECONDS = MAX_HOLD_SECONDS
 """Wall-clock time for a script, or for all scripts of a transaction, including the wait for an interpreter. After it,

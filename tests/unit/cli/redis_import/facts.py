@@ -2,7 +2,7 @@
 
 from gossip.cli.redis_import.check.facts import Facts, Group
 from gossip.cli.redis_import.check.verdict import judge
-from gossip.settings import load_settings
+from gossip.config.settings import load_settings
 from gossip.store.entries.value_types import STRING
 
 

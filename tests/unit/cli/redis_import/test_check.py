@@ -10,9 +10,9 @@ from gossip.cli.redis_import.check.facts import Group
 from gossip.cli.redis_import.check.survey import parse_calls
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.cli.redis_import.keys import Key, Obstacle
+from gossip.config.settings import load_settings
 from gossip.frontends.redis.command_table import COMMANDS
 from gossip.frontends.redis.commands.unsupported import UNSUPPORTED
-from gossip.settings import load_settings
 from gossip.store.entries.value_types import STRING
 from tests.unit.cli.redis_import.facts import about, server
 

@@ -6,10 +6,10 @@ from urllib.parse import quote
 
 import pytest
 
-from gossip.address import Address
 from gossip.cli import WrongUsage
 from gossip.cli.redis_import.url import RedisUrl, Tls, parse_url
 from gossip.cli.source_argument import names_server
+from gossip.parsing.address import Address
 from tests.support.commands import run
 
 HOST = Address("host", 6379)

@@ -4,12 +4,12 @@ import socket
 import threading
 from collections.abc import Callable, Collection, Sequence
 
-from gossip.address import Address
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES, ClientMemory
 from gossip.frontends.connection.port import Port
-from gossip.metrics import RequestMetrics
 from gossip.net.limits import Limits
 from gossip.net.server import ConnectionClass, Server
+from gossip.observability.metrics import RequestMetrics
+from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import WaitSetting

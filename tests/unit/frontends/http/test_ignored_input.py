@@ -6,12 +6,12 @@ from urllib.parse import quote
 
 import pytest
 
+from gossip.config.settings import SettingError
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.net.http.request import Request
 from gossip.net.http.request_cache import RequestCache
 from gossip.net.http.response import StreamResponse
-from gossip.settings import SettingError
 from tests.support.fakes import FakeMonotonicClock, request_of
 from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
 

@@ -4,14 +4,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
+from gossip.config.settings import load_settings
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.http.ports import open_client_port
 from gossip.frontends.memcached.connection import MemcachedConnection, open_memcached_port
 from gossip.frontends.memcached.items import Outcomes
-from gossip.metrics import Counter
 from gossip.net.server import Server
+from gossip.observability.metrics import Counter
 from gossip.security.credentials import Credentials
-from gossip.settings import load_settings
 from tests.support.fake_socket import FakeSocket
 from tests.unit.frontends.connection.command_port import CommandPort
 from tests.unit.frontends.http.api import Api

@@ -13,11 +13,11 @@ from collections.abc import Collection
 
 import pytest
 
-from gossip.address import Address
 from gossip.clock import MICROS
 from gossip.frontends.memcached.connection import MemcachedConnection
 from gossip.frontends.memcached.items import Found, Items
 from gossip.net.limits import Limits
+from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits, Table
 from gossip.sync.wire.messages import NodeMeta, SyncResult
 from tests.support.fakes import NOON, receive_all

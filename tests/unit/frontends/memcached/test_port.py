@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from gossip.address import Address
 from gossip.net.server import Server
+from gossip.parsing.address import Address
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.memcached.serving import opened
 

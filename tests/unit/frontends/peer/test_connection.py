@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from gossip.address import Address
 from gossip.clock import wall_micros
 from gossip.frontends.peer.connection import PeerPortConnection
 from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.net.blocking import may_block
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
+from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.store.table import StoreLimits
 from gossip.sync.peers.admission import PeerAdmission

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.peers.admission import PeerAdmission
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec

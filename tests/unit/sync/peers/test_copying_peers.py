@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from gossip.address import Address
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire import codec

@@ -19,7 +19,7 @@ from dns.exception import Timeout
 from dns.rdatatype import A as A_RECORD
 from dns.resolver import NXDOMAIN, NoAnswer, NoNameservers
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.peers.discovery import (
     Discovery,
     DnsDiscovery,

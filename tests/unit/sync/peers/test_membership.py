@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire.messages import Newcomer, NodeMeta, State
 from tests.support.fakes import FakeMonotonicClock

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.sync.peers.peer_stats import PeerStats, PeerStatsTable, SyncState
 from gossip.sync.wire.messages import NodeMeta
 from tests.support.fakes import FakeMonotonicClock

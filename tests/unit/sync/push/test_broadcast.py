@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.sync.peers.membership import Membership
 from gossip.sync.push.broadcast import (

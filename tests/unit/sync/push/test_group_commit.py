@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import ALL

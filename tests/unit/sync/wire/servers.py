@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.sync.wire.messages import (
     PeerFault,

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from gossip.address import Address
+from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.sync.wire.dialer import RoundTrips
 from gossip.sync.wire.transport import Transport

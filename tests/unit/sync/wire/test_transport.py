@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.address import Address
 from gossip.frontends.peer.port import PEER_ROUTES
-from gossip.logs import FaultReporter
-from gossip.metrics import Metrics
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
+from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient

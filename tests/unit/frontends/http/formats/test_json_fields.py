@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from gossip.settings import SettingError
+from gossip.config.settings import SettingError
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from gossip.clock import MICROS, wall_micros
-from gossip.settings import SettingError
+from gossip.config.settings import SettingError
 from gossip.store.entries.attributes import encode_attributes
 from tests.support.fakes import NOON, text_of
 from tests.unit.frontends.http.api import Api, outcome, seeds_in

@@ -9,9 +9,9 @@ from time import monotonic
 
 import pytest
 
-from gossip import metrics
 from gossip.clock import MICROS
-from gossip.metrics import Counter, LabelledCounter, ReplicationLag, RequestMetrics, method_label
+from gossip.observability import metrics
+from gossip.observability.metrics import Counter, LabelledCounter, ReplicationLag, RequestMetrics, method_label
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
@@ -126,7 +126,7 @@ def test_memory_and_descriptors_of_the_process() -> None:
     """Measures in a subprocess, because other tests leave sockets that may close at any time."""
     program = """
 import socket
-from gossip.metrics import open_descriptors, resident_bytes
+from gossip.observability.metrics import open_descriptors, resident_bytes
 before = open_descriptors()
 with socket.socket():
     print(resident_bytes(), open_descriptors() - before)

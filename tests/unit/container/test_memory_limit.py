@@ -4,9 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip import memory_limit, near_limit
-from gossip.memory_limit import MemoryLimit
-from gossip.settings import load_settings
+from gossip.config.settings import load_settings
+from gossip.container import memory_limit
+from gossip.container.memory_limit import MemoryLimit
+from gossip.observability import near_limit
 from tests.support.commands import doctor
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged

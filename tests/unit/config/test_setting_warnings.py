@@ -2,8 +2,8 @@
 
 import pytest
 
-from gossip.setting_warnings import find_guessed, find_setting_warnings
-from gossip.settings import SETTINGS, load_settings
+from gossip.config.setting_warnings import find_guessed, find_setting_warnings
+from gossip.config.settings import SETTINGS, load_settings
 
 
 def warnings(**environ):

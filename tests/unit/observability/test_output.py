@@ -6,7 +6,7 @@ from typing import TextIO
 
 import pytest
 
-from gossip.output import LineWriter
+from gossip.observability.output import LineWriter
 
 LINES = [f"line {number}\n" for number in range(9000)]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.address import Address, is_ip, parse_address
+from gossip.parsing.address import Address, is_ip, parse_address
 
 GOOD = [
     ("10.0.0.1", Address("10.0.0.1", 99)),

@@ -9,11 +9,11 @@ import math
 import os
 from contextlib import suppress
 
-from gossip import near_limit
-from gossip.metrics import anonymous_bytes
-from gossip.near_limit import Limit
-from gossip.settings import Settings
-from gossip.units import format_size
+from gossip.config.settings import Settings
+from gossip.observability import near_limit
+from gossip.observability.metrics import anonymous_bytes
+from gossip.observability.near_limit import Limit
+from gossip.parsing.units import format_size
 
 OWN_CGROUPS_FILE, CGROUP_ROOT = "/proc/self/cgroup", "/sys/fs/cgroup"
 

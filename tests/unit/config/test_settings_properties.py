@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.settings import SETTINGS, SettingError, load_settings
+from gossip.config.settings import SETTINGS, SettingError, load_settings
 
 NAMES = st.sampled_from([setting.name for setting in SETTINGS])
 PIECES = [

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gossip.address import Address
-from gossip.settings import SETTINGS, SettingError, add_flags, load_settings
+from gossip.config.settings import SETTINGS, SettingError, add_flags, load_settings
+from gossip.parsing.address import Address
 
 MIB, GIB = 2**20, 2**30
 
@@ -345,7 +345,7 @@ def test_settings_may_share_a_port_at_different_addresses(environ: dict[str, str
 def test_scripts_are_off_on_an_open_port_without_a_token(
     environ: dict[str, str], refusal: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gossip.settings.find_spec", lambda _: True)  # as if lupa were installed
+    monkeypatch.setattr("gossip.config.settings.find_spec", lambda _: True)  # as if lupa were installed
     assert load_settings({}, environ).scripts_refusal.partition(";")[0] == refusal
 
 

@@ -8,9 +8,9 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from gossip.address import is_reachable
-from gossip.settings import SERVICE_LINK, SETTINGS, Settings
-from gossip.spelling import most_similar
+from gossip.config.settings import SERVICE_LINK, SETTINGS, Settings
+from gossip.parsing.address import is_reachable
+from gossip.parsing.spelling import most_similar
 
 USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
 

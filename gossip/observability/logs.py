@@ -25,7 +25,7 @@ from collections import Counter
 from collections.abc import Iterable
 from types import TracebackType
 
-from gossip.output import LineWriter
+from gossip.observability.output import LineWriter
 
 SUMMARY_SECONDS = 60.0
 """Seconds between two summaries of suppressed log events (`LogHandler.summarize_repeats`)."""

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.logs import FaultReporter, Json, Logfmt, LogHandler
+from gossip.observability.logs import FaultReporter, Json, Logfmt, LogHandler
 from tests.support.nodes import ROOT
 from tests.unit.logged import logged
 

@@ -1,6 +1,6 @@
 """Facts about the Kubernetes pod in which the node runs, which it can find out without the Kubernetes API."""
 
-from gossip.address import is_ip
+from gossip.parsing.address import is_ip
 
 HOSTS_FILE = "/etc/hosts"
 

@@ -16,9 +16,9 @@ from importlib.util import find_spec
 from itertools import combinations
 from typing import Any, NamedTuple
 
-from gossip.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
-from gossip.pod import pod_ip
-from gossip.units import format_size, to_bytes, to_integer, to_seconds
+from gossip.config.pod import pod_ip
+from gossip.parsing.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
+from gossip.parsing.units import format_size, to_bytes, to_integer, to_seconds
 
 DEFAULT_PEER_PORT = 46747
 DEFAULT_HEALTH_PORT = 46748

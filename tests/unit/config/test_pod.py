@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.settings import load_settings
+from gossip.config.settings import load_settings
 
 POD = """\
 # Kubernetes-managed hosts file.
@@ -31,6 +31,6 @@ HOST_NETWORK = "# Kubernetes-managed hosts file (host network).\n127.0.1.1\tshop
 def test_own_address_defaults_to_that_of_the_pod(hosts, environ, address, tmp_path, monkeypatch):
     if hosts:
         (tmp_path / "hosts").write_text(hosts)
-    monkeypatch.setattr("gossip.pod.HOSTS_FILE", str(tmp_path / "hosts"))
+    monkeypatch.setattr("gossip.config.pod.HOSTS_FILE", str(tmp_path / "hosts"))
     monkeypatch.setattr("socket.gethostname", lambda: "shop-0")
     assert load_settings({}, environ).my_pod_ip == address

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossip import near_limit
 from gossip.cli.doctor.reports import check_store
 from gossip.cli.doctor.usage import check_growth, check_near_limits
 from gossip.clock import MICROS
-from gossip.logs import LogHandler
-from gossip.near_limit import Limit
+from gossip.observability import near_limit
+from gossip.observability.logs import LogHandler
+from gossip.observability.near_limit import Limit
 from gossip.store.table import StoreLimits
 from tests.support.commands import doctor
 from tests.support.fakes import FakeWallClock, write_publications

@@ -1,0 +1,1 @@
+"""The resources of the node's container: its limits, and the memory that the process holds."""

@@ -1,0 +1,1 @@
+"""Parsers for what people type: addresses, numbers with units, names of JSON fields, and misspelled names."""
