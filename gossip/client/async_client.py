@@ -142,6 +142,21 @@ async def _connect(host: str, port: int, timeout: float) -> AsyncioStream:
     return AsyncioStream(reader, transport)
 
 
+class _Slots:
+    """A semaphore for tasks. It implements the `Slots` protocol."""
+
+    def __init__(self, count: int) -> None:
+        self._semaphore = asyncio.Semaphore(count)
+
+    async def acquire(self) -> None:
+        # Starting the other tasks of a large `gather` can take seconds, which must not count towards a timeout.
+        await asyncio.sleep(0)
+        await self._semaphore.acquire()
+
+    def release(self) -> None:
+        self._semaphore.release()
+
+
 class PerLoop(PerProcess[T]):
     """Holds a separate, lazily created value for each event loop of each process.
 
@@ -168,7 +183,7 @@ class AsyncClient(Operations):
 
         `timeout` is in seconds per request. `token` is the bearer token, if the node requires one.
         """
-        super().__init__(Connections(_connect, asyncio.sleep, url, timeout, token, PerLoop))
+        super().__init__(Connections(_connect, asyncio.sleep, _Slots, url, timeout, token, PerLoop))
 
     async def __aenter__(self) -> "AsyncClient":
         return self

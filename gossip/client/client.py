@@ -4,6 +4,7 @@
 drive them to completion without an event loop.
 """
 
+import queue
 import socket
 import threading
 import time
@@ -88,7 +89,7 @@ class Client(Closing):
         `url` defaults to the environment variable GOSSIPCAR_URL, and without it to the node on localhost. `timeout` is
         in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`.
         """
-        self._connections = Connections(_connect, _sleep, url, timeout, token)
+        self._connections = Connections(_connect, _sleep, _Slots, url, timeout, token)
         self._operations = Operations(self._connections)
 
     def close(self) -> None:
@@ -335,6 +336,24 @@ class BlockingStream:
     def close(self) -> None:
         self._file.close()
         self._socket.close()
+
+
+class _Slots:
+    """A semaphore for threads. It implements the `Slots` protocol.
+
+    `threading.Semaphore` could deadlock if a signal handler uses the client.
+    """
+
+    def __init__(self, count: int) -> None:
+        self._free: queue.SimpleQueue[None] = queue.SimpleQueue()
+        for _ in range(count):
+            self.release()
+
+    async def acquire(self) -> None:
+        self._free.get()
+
+    def release(self) -> None:
+        self._free.put(None)
 
 
 async def _sleep(seconds: float) -> None:

@@ -1,10 +1,10 @@
-"""A pool of persistent HTTP connections to one node, shared by `Client` and `AsyncClient`.
+"""HTTP requests to one node, over persistent connections; shared by `Client` and `AsyncClient`.
 
 `AsyncClient` runs these coroutines on asyncio. `Client` passes in blocking streams, so it needs no event loop.
 
 Invariants:
 - Exclusive connections: each request takes an idle connection, or opens one, and returns it afterwards, so threads can
-  share a client. Each process, and with asyncio each event loop, has its own idle connections.
+  share a client. Each process, and with asyncio each event loop, has its own pool (`pool.py`).
 - One retry: a request that fails on a reused connection is sent once more on a new connection, because nodes close idle
   connections.
 - No unsafe retries: requests that are not idempotent (`POST` and conditional writes) are never retried.
@@ -20,10 +20,11 @@ import json
 import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import urlsplit
 
+from .pool import Pool, Slots
 from .processes import PerProcess
 from .results import GossipcarError, NotConfirmed, NotReachable, RequestRefused, refusal
 
@@ -169,6 +170,14 @@ class Connection:
         self.stream = stream
         self._host = host
 
+    @property
+    def is_open(self) -> bool:
+        """Whether this idle connection can be reused."""
+        return self.stream.is_open
+
+    def close(self) -> None:
+        self.stream.close()
+
     def send(self, request: HttpRequest, headers: Mapping[str, str]) -> None:
         """Sends a request, with `headers` added to its own.
 
@@ -235,22 +244,23 @@ class Connection:
 
 
 class Connections:
-    """A pool of connections to one node."""
+    """Sends requests to one node, over pooled connections."""
 
     def __init__(
         self,
         connect: Connect,
         sleep: Callable[[float], Awaitable[object]],
+        slots: Callable[[int], Slots],
         url: str | None,
         timeout: float | None,
         token: str | None = None,
-        per_owner: type[PerProcess[list[Connection]]] = PerProcess,
+        per_owner: type[PerProcess[Pool[Connection]]] = PerProcess,
     ) -> None:
-        """Creates an empty pool. Raises ValueError for an invalid URL, token or timeout.
+        """Opens no connection yet. Raises ValueError for an invalid URL, token or timeout.
 
-        `connect` and `sleep` are the blocking or the asyncio functions, `timeout` is in seconds, and `token` is a
+        `connect`, `sleep` and `slots` are the blocking or the asyncio forms, `timeout` is in seconds, and `token` is a
         bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost. `per_owner` is
-        the class that keeps idle connections apart: `PerProcess` for each process, or `PerLoop` for each event loop.
+        the class that keeps pools apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
@@ -258,9 +268,10 @@ class Connections:
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._arguments = connect, sleep, url, timeout, token, per_owner
+        self._arguments = connect, sleep, slots, url, timeout, token, per_owner
         self._connect = connect
         self.sleep = sleep
+        self._slots = slots
         if url is None:
             url = os.environ.get("GOSSIPCAR_URL") or None
         self._url = url
@@ -268,7 +279,7 @@ class Connections:
         self.timeout = HANG_SECONDS if timeout is None else timeout
         self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
-        self._idle = per_owner(list)
+        self._pools = per_owner(partial(Pool, slots))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
@@ -281,16 +292,20 @@ class Connections:
         Raises NotReachable if no node answers, RequestRefused for an error status, and NotConfirmed for too few acks.
         """
         try:
-            if idle := self._take_idle():
-                try:
-                    return (await self._send_on(idle, request)).check(request.needs_acks)
-                except ConnectionError:
-                    # The node closed the idle connection just as it was reused. Retry only idempotent requests.
-                    if request.method == "POST" or request.headers.keys() & {"If-Match", "If-None-Match"}:
-                        raise
-            return (await self._send_on(await self._open(), request)).check(request.needs_acks)
+            response = await self._pools.get().run_in_turn(partial(self._send_now, request))
         except OSError as error:
             raise self._not_reachable(error) from error
+        return response.check(request.needs_acks)
+
+    async def _send_now(self, request: HttpRequest) -> HttpResponse:
+        if idle := self._pools.get().take_idle():
+            try:
+                return await self._send_on(idle, request)
+            except ConnectionError:
+                # The node closed the idle connection just as it was reused. Retry only idempotent requests.
+                if request.method == "POST" or request.headers.keys() & {"If-Match", "If-None-Match"}:
+                    raise
+        return await self._send_on(await self._open(), request)
 
     async def open_stream(self, request: HttpRequest) -> tuple[Connection, AsyncIterator[bytes]]:
         """Sends a request on a dedicated connection. Returns the connection, and an iterator over the body's chunks.
@@ -306,7 +321,7 @@ class Connections:
                 if status != 200:
                     raise refusal(status, b"".join([chunk async for chunk in chunks]))
             except BaseException:
-                connection.stream.close()
+                connection.close()
                 raise
         except OSError as error:
             raise self._not_reachable(error) from error
@@ -314,12 +329,7 @@ class Connections:
 
     def close(self) -> None:
         """Closes the idle connections. The next request opens a new one."""
-        idle = self._idle.get()
-        # Pop until IndexError instead of testing for an empty list, because another thread may take the last
-        # connection.
-        with suppress(IndexError):
-            while True:
-                idle.pop().stream.close()
+        self._pools.get().close()
 
     async def _open(self) -> Connection:
         host, port = self._address or await self._find_node()
@@ -343,7 +353,7 @@ class Connections:
 
         A node answers this request even while it is bootstrapping.
         """
-        candidate = Connections(self._connect, self.sleep, url, seconds)
+        candidate = Connections(self._connect, self.sleep, self._slots, url, seconds)
         try:
             response = await candidate.send(HttpRequest("GET", "/stats"))
         except RequestRefused as refused:
@@ -355,42 +365,17 @@ class Connections:
             candidate.close()
         return response.body.decode(errors="replace")
 
-    def _take_idle(self) -> Connection | None:
-        """Removes and returns the most recently used idle connection that is still open, or None if there is none."""
-        idle = self._idle.get()
-        with suppress(IndexError):
-            while True:
-                connection = idle.pop()
-                if connection.stream.is_open:
-                    self._prune_oldest(idle)
-                    return connection
-                connection.stream.close()
-        return None
-
-    def _prune_oldest(self, idle: list[Connection]) -> None:
-        """Discards the oldest idle connection if the node has closed it.
-
-        The pool reuses the newest connection first, so the oldest one might otherwise never be checked, and leak its
-        socket.
-        """
-        with suppress(IndexError):
-            oldest = idle.pop(0)
-            if oldest.stream.is_open:
-                idle.insert(0, oldest)
-            else:
-                oldest.stream.close()
-
     async def _send_on(self, connection: Connection, request: HttpRequest) -> HttpResponse:
         try:
             await self._send_and_wait(connection, request)
             response = await connection.stream.within(self.timeout, self._read_response(connection))
         except BaseException:
-            connection.stream.close()
+            connection.close()
             raise
         if response.headers.get("connection", "").lower() == "close":
-            connection.stream.close()
+            connection.close()
         else:
-            self._idle.get().append(connection)
+            self._pools.get().put_back(connection)
         return response
 
     async def _send_and_wait(self, connection: Connection, request: HttpRequest) -> None:

@@ -3,6 +3,7 @@
 import math
 
 from gossip.config.settings import Settings
+from gossip.net.capacity import max_open
 from gossip.net.limits import Limits
 
 PEER_LIMITS = Limits(connections=128, idle_seconds=5.0, client_bytes=8 * 1024 * 1024)
@@ -22,9 +23,8 @@ connections open."""
 def max_client_connections(settings: Settings) -> int:
     """Returns the maximum number of client connections, summed over all client ports and bind addresses."""
     idle_ports = (settings.memcached_port is not None) + (settings.redis_port is not None)
-    return (settings.max_connections + idle_ports * command_port_limits(settings).connections) * len(
-        settings.client_host
-    )
+    http, command = max_open(client_limits(settings)), max_open(command_port_limits(settings))
+    return (http + idle_ports * command) * len(settings.client_host)
 
 
 def files_needed(settings: Settings) -> int:
@@ -41,6 +41,7 @@ def client_limits(settings: Settings) -> Limits:
     """Returns the limits of the HTTP client port, as configured by the settings."""
     return Limits(
         connections=settings.max_connections,
+        queues_clients=True,
         spare_files=_files_besides_clients(settings),
         head_bytes=settings.max_head_bytes,
         target_bytes=settings.max_target_bytes,
@@ -54,4 +55,4 @@ def command_port_limits(settings: Settings) -> Limits:
     """Returns the limits of the ports for memcached and Redis, whose clients expect that idle connections stay open."""
     is_chosen = "max_connections" in settings.explicit
     connections = settings.max_connections if is_chosen else _IDLE_CONNECTIONS
-    return client_limits(settings)._replace(connections=connections, idle_seconds=math.inf)
+    return client_limits(settings)._replace(connections=connections, queues_clients=False, idle_seconds=math.inf)

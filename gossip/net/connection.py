@@ -30,6 +30,7 @@ class Host(Protocol):
     requests: RequestMetrics
     memory_budgets: MemoryBudgets
     stopping: bool
+    is_crowded: bool
 
     def notify(self, connection: "ClientConnection") -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
@@ -67,7 +68,8 @@ class ClientConnection(ABC):
         self.socket = client
         self.address = address
         self.server = server
-        self.idle_since: float | None = time.monotonic()
+        self._accepted_at = time.monotonic()
+        self.idle_since: float | None = self._accepted_at
         """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A request
         resets it to None, and the server's next periodic check for timeouts sets it again."""
         self.lingering = False
@@ -83,6 +85,11 @@ class ClientConnection(ABC):
     @abstractmethod
     def is_timed_out(self) -> bool:
         """Whether a request has timed out, so that the server must call `serve_ready` even without new input."""
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether the client has sent nothing since the connection was accepted."""
+        return self.idle_since == self._accepted_at
 
     @property
     def has_work(self) -> bool:
@@ -132,6 +139,14 @@ class ClientConnection(ABC):
 
     def on_close(self) -> None:  # noqa: B027 - an optional hook
         """Releases the protocol's resources when the server closes the connection. May run on any thread."""
+
+    def has_input(self) -> bool:
+        """Returns whether the socket holds received bytes. Consumes none, and doesn't block. Not for TLS."""
+        self.socket.setblocking(False)  # a worker thread sets a timeout before each of its reads and writes
+        try:
+            return bool(self.socket.recv(1, socket.MSG_PEEK))
+        except OSError:
+            return False
 
     def measure_idle_seconds(self, now: MonotonicSeconds) -> float:
         """Returns for how long the connection has been idle or lingering. The first call after a request returns 0."""

@@ -15,7 +15,10 @@ class Limits(NamedTuple):
     """The resource limits of one port. A number in parentheses is the HTTP status for exceeding that limit."""
 
     connections: int = 512
-    """Maximum number of open connections; further ones get HTTP 503. Each may temporarily need a worker thread."""
+    """Maximum number of connections that stay open. Each may temporarily need a worker thread."""
+    queues_clients: bool = False
+    """Whether a client beyond `connections` waits for its turn, and is served on a connection that is then closed.
+    Otherwise it is rejected (HTTP 503). See `gossip.net.capacity`."""
     spare_files: int = 0
     """File descriptors kept free for the rest of the process, capped at half of `ulimit -n`. New connections that
     would use them are rejected (503)."""

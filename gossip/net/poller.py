@@ -8,14 +8,11 @@ import socket
 import threading
 import time
 from collections import deque
+from collections.abc import Collection
 
 from gossip.net.connection import ClientConnection
 from gossip.net.limits import Limits
 from gossip.net.polling import READ, WRITE, Waker, new_selector, wake_after_turn
-
-_UNUSED_SECONDS = 1.0
-"""Minimum idle seconds before a connection may be closed for a new one. A more recently used connection may
-have its next request in flight."""
 
 
 class Poller:
@@ -37,18 +34,26 @@ class Poller:
         self.wake = self._waker.wake
         self._waker_number = self._waker.fileno()
         self._listener = listener.fileno()
-        self._accepting = False
+        self._pause_seconds: float | None = None
+        """Set if the next poll leaves out the listening socket: the most seconds that this poll takes."""
         self._connections: dict[int, ClientConnection] = {}
         self._selector = new_selector()
         self._selector.register(self._waker.fileno(), READ)
-        self._resume_accepting()
+        self._selector.register(self._listener, READ)
+
+    @property
+    def connections(self) -> Collection[ClientConnection]:
+        """The registered connections, as a view that follows `add` and `remove`."""
+        return self._connections.values()
 
     def wait(self, seconds: float) -> list[ClientConnection | None]:
         """Waits up to `seconds`, and returns the ready or notified connections. A None item means: call `accept`.
 
         Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
         """
-        limit = seconds if self._connections or not self._accepting else None
+        limit = seconds if self._connections else None
+        if self._pause_seconds is not None:
+            limit = seconds = min(seconds, self._pause_seconds)
         if self._next_deadline < math.inf:
             self._notify_due()
             limit = min(seconds, max(0.0, self._next_deadline - time.monotonic()))
@@ -57,6 +62,9 @@ class Poller:
             limit = 0
         events = self._selector.poll(limit)
         self._is_waiting = False
+        if self._pause_seconds is not None:
+            self._pause_seconds = None
+            self._selector.register(self._listener, READ)
         ready = [self._connections.get(number) for number, _ in events if number != self._waker_number]
         if len(ready) < len(events):  # the wake-up socket is readable: a worker may have handed a connection back
             self._add_returned()
@@ -121,36 +129,17 @@ class Poller:
             if connection.has_work:
                 self.notify(connection)
 
-    def oldest_lingering(self, limit: int) -> ClientConnection | None:
-        """Returns the oldest connection in a lingering close, if there are more than `limit` connections in all."""
-        if len(self._connections) <= limit:
-            return None
-        return next((connection for connection in self._connections.values() if connection.lingering), None)
-
-    def longest_idle(self) -> ClientConnection | None:
-        """Returns the connection that has been idle for longest; None if all are in use."""
-        latest = time.monotonic() - _UNUSED_SECONDS
-        idle = [
-            (connection.idle_since, number)
-            for number, connection in self._connections.items()
-            if not (connection.is_busy or connection.lingering) and (connection.idle_since or math.inf) <= latest
-        ]
-        return self._connections[min(idle)[1]] if idle else None
-
-    def pause_accepting(self) -> None:
-        """Stops polling the listening socket until the next `sweep`. New clients wait in the listen backlog."""
-        if self._accepting:
-            self._accepting = False
-            self._selector.unregister(self._listener)
+    def pause_accepting(self, seconds: float) -> None:
+        """Leaves new clients in the listen backlog during the next `wait`, which then takes at most `seconds`."""
+        self._pause_seconds = seconds
+        self._selector.unregister(self._listener)
 
     def late(self) -> list[ClientConnection]:
         """Returns the connections whose current request has timed out."""
         return [each for each in self._connections.values() if each.is_timed_out]
 
     def sweep(self) -> list[ClientConnection]:
-        """Returns the connections that have been idle, or in a lingering close, for too long. Also resumes accepting
-        new connections."""
-        self._resume_accepting()
+        """Returns the connections that have been idle, or in a lingering close, for too long."""
         now = time.monotonic()
         timed_out = []
         for connection in self._connections.values():
@@ -160,11 +149,6 @@ class Poller:
             if connection.measure_idle_seconds(now) >= limit:
                 timed_out.append(connection)
         return timed_out
-
-    def _resume_accepting(self) -> None:
-        if not self._accepting:
-            self._accepting = True
-            self._selector.register(self._listener, READ)
 
     def close(self) -> list[ClientConnection]:
         """Closes the poller. Returns its remaining connections, which the caller must finish or close."""

@@ -7,6 +7,7 @@ woken earlier would compete for the GIL, find only a part of its work, and have 
 import select
 import selectors
 import socket
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -14,6 +15,9 @@ from contextlib import contextmanager
 _HAS_EPOLL = hasattr(select, "epoll")
 READ = selectors.EVENT_READ
 WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
+
+MAX_SOCKETS = 512 if issubclass(selectors.DefaultSelector, selectors.SelectSelector) else sys.maxsize
+"""Number of sockets that one selector can poll. Windows has only `select`, which raises ValueError for more."""
 
 
 class _PortableSelector(selectors.DefaultSelector):

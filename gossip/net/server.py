@@ -8,7 +8,6 @@ Python takes longer than the request.
 
 import errno
 import logging
-import math
 import queue
 import socket
 import socketserver
@@ -20,6 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 from gossip.net.blocking import blocking_allowed
+from gossip.net.capacity import Capacity, Verdict, defer_accept, max_rejected, pollable
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
@@ -31,6 +31,9 @@ from gossip.parsing.address import ALL_INTERFACES
 
 _SWEEP_SECONDS = 0.5
 """Seconds between the event loop's sweeps for connections that have timed out."""
+
+_RETRY_SECONDS = 0.01
+"""Seconds after which a full server looks for room again. A worker thread that closes a connection wakes nobody."""
 
 _MAX_IDLE_THREADS = 32
 _IDLE_THREAD_SECONDS = 5.0
@@ -45,7 +48,7 @@ class Server(socketserver.ThreadingTCPServer):
     block_on_close = False
     allow_reuse_address = sys.platform not in ("win32", "cygwin")  # Windows would bind a port that is in use
     allow_reuse_port = False  # two nodes on one port would each get half of the requests
-    request_queue_size = 1024
+    request_queue_size = 65535  # the listen backlog; the system lowers it to its own maximum
 
     def __init__(
         self,
@@ -63,10 +66,13 @@ class Server(socketserver.ThreadingTCPServer):
         `requests` counts the responses. `memory_budgets` are those of another server, to share them. The event loop
         calls `before_serving` after each poll, before it serves any connection; it must not block.
         """
-        self.limits = limits
+        self.limits = pollable(limits)
+        self._capacity = Capacity(self.limits)
         self.requests = requests or RequestMetrics()
         self.memory_budgets = memory_budgets or MemoryBudgets(limits.large_bytes, limits.client_bytes)
         self.stopping = False
+        self.is_crowded = False
+        """Whether more connections are open than may stay open, so that each response ends its connection."""
         self._before_serving = before_serving
         files = open_files_limit()
         self._first_spare = max(files / 2, files - limits.spare_files)
@@ -75,12 +81,16 @@ class Server(socketserver.ThreadingTCPServer):
         self._connection_class = connection_class
         self._tls = tls
         self._connections: dict[socket.socket, ClientConnection] = {}
+        self._rejected: dict[ClientConnection, None] = {}
+        """The rejected connections that still linger, oldest first. Event loop only."""
         self._lock = threading.Lock()
         self._idle_threads = _IdleThreads()
         self._thread = threading.Thread(target=self.serve_forever, name="serve", daemon=True)
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         super().__init__((host, port), socketserver.BaseRequestHandler)  # the handler class is required but unused
         self._poller = Poller(self.socket, limits)
+        if limits.queues_clients:
+            defer_accept(self.socket, limits.idle_seconds)
 
     def notify(self, connection: ClientConnection) -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
@@ -170,13 +180,14 @@ class Server(socketserver.ThreadingTCPServer):
         """Handles the requests of all ready connections, then flushes all their responses.
 
         Batching the flushes raises throughput, because clients that wake up one by one are slower to send their next
-        request. A None item accepts a new connection.
+        request. A None item accepts a new connection. That comes last, because it may close others to make room.
         """
         served = []
+        has_new_client = False
         for connection in ready:
             try:
                 if connection is None:
-                    self._accept()
+                    has_new_client = True
                 elif not connection.lingering:
                     connection.serve_ready()
                     served.append(connection)
@@ -190,6 +201,11 @@ class Server(socketserver.ThreadingTCPServer):
                     connection.linger()
             except Exception as error:
                 self._handle_failure(connection, error)
+        if has_new_client:
+            try:
+                self._accept()
+            except Exception as error:
+                self._handle_failure(None, error)
 
     def _handle_failure(self, connection: ClientConnection | None, error: Exception) -> None:
         """Moves a connection to a worker thread if `error` is NeedsThread, and closes the connection otherwise."""
@@ -204,33 +220,41 @@ class Server(socketserver.ThreadingTCPServer):
             self._close(connection)
 
     def _accept(self) -> None:
+        """Accepts or rejects the next client, or leaves it in the listen backlog."""
+        verdict, to_close = self._capacity.decide(self._connections, self._poller.connections)
+        for connection in to_close:
+            self._close(connection)
+        if verdict is Verdict.WAIT:
+            self._poller.pause_accepting(_RETRY_SECONDS)
+            return
+        if verdict is not Verdict.ACCEPT:
+            log.warning(
+                "connections are rejected or closed, because there are too many",
+                extra={"limit": self.limits.connections},
+            )
         try:
             client, address = self.get_request()
             connection = self._connection_class(client, address, self)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
-                self._poller.pause_accepting()  # with no free file descriptor, retrying `accept` would spin
+                self._poller.pause_accepting(_SWEEP_SECONDS)  # with no free file descriptor, retrying would spin
                 self._warn_about_files()
             return
-        is_full = len(self._connections) >= self.limits.connections
         # Descriptors from `_first_spare` up are kept for the rest of the process. The OS assigns the lowest free
         # number, so getting one of them means that all lower ones are in use.
-        files_run_out = client.fileno() >= self._first_spare
-        if files_run_out and not is_full:
-            self._warn_about_files()
-        elif is_full:
-            log.warning(
-                "connections are rejected or closed, because there are too many",
-                extra={"limit": self.limits.connections},
-            )
-            if self.limits.idle_seconds == math.inf and (idle := self._poller.longest_idle()):
-                self._close(idle)
-                is_full = False
-        if files_run_out or is_full:
-            self._reject(connection, max_polled=0 if files_run_out else 2 * self.limits.connections)
-            return
+        if client.fileno() >= self._first_spare:
+            if verdict is not Verdict.REJECT:
+                self._warn_about_files()
+            self._reject(connection, max_others=0)
+        elif verdict is Verdict.REJECT:
+            self._reject(connection, max_others=max_rejected(self.limits))
+        else:
+            self._add(connection)
+
+    def _add(self, connection: ClientConnection) -> None:
         with self._lock:
-            self._connections[client] = connection
+            self._connections[connection.socket] = connection
+            self.is_crowded = len(self._connections) > self.limits.connections
         if self._tls:
             self.serve_in_thread(connection)
         else:
@@ -242,11 +266,10 @@ class Server(socketserver.ThreadingTCPServer):
             extra={"limit": open_files_limit()},
         )
 
-    def _reject(self, connection: ClientConnection, max_polled: int) -> None:
+    def _reject(self, connection: ClientConnection, max_others: int) -> None:
         """Refuses a new connection with an overload error (HTTP 503), and begins its lingering close.
 
-        If the poller holds more than `max_polled` connections, the oldest lingering one is closed, which bounds the
-        file descriptors that rejected clients hold.
+        Only the latest `max_others` rejected connections linger beside it, which bounds their file descriptors.
         """
         if self._tls:  # an error can't be sent before the TLS handshake
             self.close_connection(connection)
@@ -254,8 +277,9 @@ class Server(socketserver.ThreadingTCPServer):
         self.requests.of_this_thread.count(OTHER_METHOD, 503)
         with suppress(NeedsThread, OSError):  # the client may have disconnected
             connection.reject("too many connections; try again later")
-        if oldest := self._poller.oldest_lingering(max_polled):
-            self._close(oldest)
+        while len(self._rejected) > max_others:
+            self._close(next(iter(self._rejected)))
+        self._rejected[connection] = None
         self._poller.add(connection)
 
     def serve_in_thread(self, connection: ClientConnection) -> None:
@@ -297,12 +321,14 @@ class Server(socketserver.ThreadingTCPServer):
 
     def _close(self, connection: ClientConnection) -> None:
         self._poller.remove(connection)
+        self._rejected.pop(connection, None)
         self.close_connection(connection)
 
     def close_connection(self, connection: ClientConnection) -> None:
         """Closes a connection that is not registered with the poller. Thread-safe."""
         with self._lock:
             self._connections.pop(connection.socket, None)
+            self.is_crowded = len(self._connections) > self.limits.connections
         try:
             connection.on_close()
         except Exception:  # a failing `on_close` hook must not end the event loop

@@ -3,6 +3,7 @@
 import os
 import re
 import socket
+from pathlib import Path
 
 from tests.support.fakes import receive_all
 from tests.support.nodes import RunningNode, wait_until
@@ -46,3 +47,9 @@ class Resources:
             seconds=30,
             what=f"{self._before} threads and descriptors",
         )
+
+
+def sockets_to(port: int) -> int:
+    """Returns how many sockets that a process still holds are connected to this loopback port, or were."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return len({row[9] for row in rows if row[2] == f"0100007F:{port:04X}"} - {"0"})  # a closed socket has inode 0

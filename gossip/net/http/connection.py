@@ -107,7 +107,7 @@ class Connection(PipelinedConnection):
         tally.set_own_start(parked.started)
         if self.reader.may_block:
             self.work_started = tally.time(self.work_started)
-        self.lingering = self.server.stopping
+        self.lingering = self._is_last_response(has_more=self.reader.has_request())
         self._send(response, parked.head, "close" if self.lingering else "")
 
     def _serve_fast_path(self, received: bytes) -> bytes:
@@ -146,8 +146,8 @@ class Connection(PipelinedConnection):
                     self.reader.feed(received[end:])
                     raise NeedsThread  # pipelined requests must wait behind the write that waits for acks
                 return b""
-            if self.server.stopping:
-                self.lingering = True
+            if self.server.stopping or self.server.is_crowded:  # spares the usual request a call
+                self.lingering |= self._is_last_response(has_more=end < len(received))
             self._loop_tally.count(routing.method_label, response.status)
             self._send(response, head, "close" if self.lingering else "")
             start = end
@@ -211,7 +211,7 @@ class Connection(PipelinedConnection):
             tally.set_own_start(self.partial.started)
             self.partial = None
         may_continue = request is not None and request.head.framing.keep_alive and not request.has_unread_body
-        self.lingering = close or not may_continue or self.server.stopping
+        self.lingering = close or not may_continue or self._is_last_response(has_more=self.reader.has_request())
         # Keep only as much of the memory budget as the response takes, because the client may read slowly.
         self.reader.release_memory(keep=sum(map(len, response.body)))
         # An HTTP/1.0 client assumes that the connection closes, unless the response says otherwise.
@@ -242,7 +242,8 @@ class Connection(PipelinedConnection):
         """
         head = request.head
         chunked = head.minor >= 1
-        self.lingering = not (chunked and head.framing.keep_alive and not request.has_unread_body)
+        may_continue = chunked and head.framing.keep_alive and not request.has_unread_body
+        self.lingering = not may_continue or self._is_last_response(has_more=self.reader.has_request())
         self.server.requests.of_this_thread.count(method_label, stream.response.status)
         stream.frame(chunked, closes=self.lingering)
         if head.method != "HEAD":
@@ -250,6 +251,13 @@ class Connection(PipelinedConnection):
             raise stream
         stream.with_traceback(None)  # its frames refer to the stream, a reference cycle
         self._queue_bytes((stream.head,))
+
+    def _is_last_response(self, has_more: bool) -> bool:
+        """Returns whether the server wants the connection closed after the current response.
+
+        `has_more` says that a further request was received. A crowded server answers such requests first.
+        """
+        return self.server.stopping or (self.server.is_crowded and not has_more and not self.has_input())
 
     def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:
         """Queues a response, and sends it at once on a worker thread.

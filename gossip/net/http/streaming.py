@@ -25,7 +25,7 @@ from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
-from gossip.net.polling import Waker
+from gossip.net.polling import MAX_SOCKETS, Waker
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 
@@ -189,7 +189,7 @@ class Streamer:
         `messages` has the texts for errors and log lines.
         """
         self._collect = collect
-        self._limit = limit
+        self._limit = min(limit, MAX_SOCKETS - 1)  # one socket is the waker's
         self._timeout = timeout
         self._messages = messages
         self._count = 0

@@ -265,7 +265,7 @@ def test_too_few_open_files() -> None:
     report = doctor_process(["sh", "-c", script], {})
     assert report.status == 0
     assert report.about("open files") == [
-        "warning open files: limit 300 (ulimit -n), for 1024 clients, peers and other files: raise it to 1262 or more, "
+        "warning open files: limit 300 (ulimit -n), for 1088 clients, peers and other files: raise it to 1326 or more, "
         "or lower MAX_CONNECTIONS"
     ]
 

@@ -3,6 +3,7 @@
 import asyncio
 import os
 import socket
+from contextlib import suppress
 
 import pytest
 
@@ -24,3 +25,19 @@ def test_timed_out_write_frees_its_connection() -> None:
 
     with TinyServer(stay_silent) as server:
         run(call, f"http://{server.address}", timeout=0.2)
+
+
+def test_requests_that_wait_for_a_connection_fail_together_if_the_node_hangs() -> None:
+    async def call(client: AsyncClient) -> None:
+        errors = await asyncio.gather(*(client.get("a") for _ in range(1000)), return_exceptions=True)
+        assert {(type(error), str(error).rpartition(": ")[2]) for error in errors} == {(NotReachable, "timed out")}
+
+    with socket.create_server(("127.0.0.1", 0), backlog=1000) as listener:
+        run(call, f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=0.2)
+        listener.setblocking(False)
+        connections = 0
+        with suppress(BlockingIOError):
+            while True:
+                listener.accept()[0].close()
+                connections += 1
+    assert connections <= 32

@@ -19,6 +19,7 @@ from gossip.client.operations import Operations
 from tests.integration.client.nodes import copying_node, stop
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
+from tests.support.sockets import sockets_to
 
 EXAMPLES = [test for part in (Client, Operations) for test in doctest.DocTestFinder().find(part) if test.examples]
 
@@ -226,12 +227,6 @@ def test_closed_watch_no_longer_counts_as_a_watcher() -> None:
         with client.watch():
             assert not can_watch(client)
         wait_until(lambda: can_watch(client))
-
-
-def sockets_to(port: int) -> int:
-    """Returns how many sockets that a process still holds are connected to this port, or were."""
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    return len({row[9] for row in rows if row[2] == f"0100007F:{port:04X}"} - {"0"})  # a closed socket has inode 0
 
 
 def test_connections_of_a_burst_are_closed_soon_after_the_node_has_closed_them() -> None:

@@ -1,0 +1,114 @@
+"""The connection limit of a server: whether a new client is accepted, waits or is rejected, and who makes room for it.
+
+Closing an idle connection can lose a request that the client sends at that very moment. So a server that queues
+clients (`Limits.queues_clients`) takes these steps, each only if the one before is not enough:
+
+1. It accepts a few *overflow* connections beyond its limit. While it has any, it is *crowded*, and each response
+   announces the end of its connection. So idle connections never fill the overflow.
+2. Further clients wait in the listen backlog. That takes none of the container's memory, whatever they have sent.
+3. If long requests hold the overflow, it closes the connection that has been idle for longest.
+4. If no request has ended for `Limits.request_seconds`, it rejects new clients.
+
+A server that doesn't queue rejects at once. If it has no idle timeout, it tries step 3 first.
+"""
+
+import math
+import socket
+import time
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from enum import Enum, auto
+
+from gossip.clock import MonotonicSeconds
+from gossip.net.connection import ClientConnection
+from gossip.net.limits import Limits
+from gossip.net.polling import MAX_SOCKETS
+
+_OVERFLOW_FRACTION = 1 / 16
+"""The number of overflow connections, as a fraction of the limit."""
+
+_STALL_SECONDS = 0.25
+"""Seconds without room after which a server that queues clients closes idle connections."""
+
+_MIN_IDLE_SECONDS = 1.0
+"""Idle seconds before a connection may be closed for a new one. A connection in use is likely to have its next request
+in flight."""
+
+
+class Verdict(Enum):
+    """A server's decision about the next client in its listen backlog."""
+
+    ACCEPT = auto()
+    REPLACE = auto()
+    """The client is accepted in place of an idle connection."""
+    WAIT = auto()
+    REJECT = auto()
+
+
+class Capacity:
+    """Decides about the new clients of one server. Event loop only."""
+
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
+        self._max_open = max_open(limits)
+        self._had_room_at: MonotonicSeconds = time.monotonic()
+        """When a client was last accepted without replacing another."""
+
+    def decide(
+        self, accepted: Collection[socket.socket], polled: Iterable[ClientConnection]
+    ) -> tuple[Verdict, list[ClientConnection]]:
+        """Returns the verdict on the next client, and the connections that the server must close first.
+
+        `accepted` are the sockets of all open connections but rejected ones. `polled` are the event loop's connections.
+        """
+        limits, now = self._limits, time.monotonic()
+        finished = []
+        if len(accepted) >= self._max_open:
+            # A client that has its last response may be slow to close its side, for example in a burst of its own.
+            finished = [each for each in polled if each.lingering and each.socket in accepted and not each.has_input()]
+        if len(accepted) - len(finished) < self._max_open:
+            self._had_room_at = now
+            return Verdict.ACCEPT, finished
+        full_seconds = now - self._had_room_at
+        may_replace = full_seconds >= _STALL_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
+        if may_replace and (idle := self._longest_idle(polled, now)):
+            return Verdict.REPLACE, [idle]
+        may_wait = limits.queues_clients and full_seconds < limits.request_seconds
+        return Verdict.WAIT if may_wait else Verdict.REJECT, []
+
+    def _longest_idle(self, polled: Iterable[ClientConnection], now: MonotonicSeconds) -> ClientConnection | None:
+        """Returns the connection that has been idle for longest; None if each may have a request in flight."""
+        # In a burst, a client opens all its connections before it sends the first request, which can take seconds.
+        first_request_seconds = self._limits.request_seconds if self._limits.queues_clients else _MIN_IDLE_SECONDS
+        idle = {
+            each: seconds
+            for each in polled
+            if not (each.is_busy or each.lingering)
+            and (seconds := each.measure_idle_seconds(now))
+            >= (first_request_seconds if each.is_unused else _MIN_IDLE_SECONDS)
+        }
+        return next((each for each in sorted(idle, key=lambda each: -idle[each]) if not each.has_input()), None)
+
+
+def max_open(limits: Limits) -> int:
+    """Returns how many connections a server has open at most, with the overflow and without rejected ones."""
+    return limits.connections + (math.ceil(limits.connections * _OVERFLOW_FRACTION) if limits.queues_clients else 0)
+
+
+def max_rejected(limits: Limits) -> int:
+    """Returns how many rejected connections may linger, so that their clients can read the error."""
+    return min(limits.connections, MAX_SOCKETS // 16)
+
+
+def pollable(limits: Limits) -> Limits:
+    """Returns `limits` with no more connections than the system's selector can poll, beside overflow and rejected."""
+    return limits._replace(connections=min(limits.connections, MAX_SOCKETS * 7 // 8))
+
+
+def defer_accept(listener: socket.socket, seconds: float) -> None:
+    """Has Linux hold a new connection back until its first bytes arrive, for at least `seconds`.
+
+    Spare connections that a client's pool has opened and never used then take no room.
+    """
+    with suppress(AttributeError, OSError):
+        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, math.ceil(seconds))
