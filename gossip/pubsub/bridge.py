@@ -36,6 +36,12 @@ class Bridge:
         )
         self.max_message_bytes = min(limits.value_bytes, self.batches.limit) - HEAD_BYTES
         """Maximum bytes of a publication's payload and channel name together."""
+        setting = "MAX_VALUE_BYTES" if limits.value_bytes <= self.batches.limit else "MAX_STORE_BYTES"
+        self.too_long = (
+            f"the message is too long (limit {self.max_message_bytes} bytes with its channel); write it to the map and "
+            f"publish its key, or raise {setting}"
+        )
+        """The error message for a longer publication."""
         self._store = store
         self._on_arrival = on_arrival
         self._wake: Callable[[], None] = lambda: None
@@ -68,8 +74,10 @@ class Bridge:
 
     def _check(self, publication: Publication) -> None:
         channel, data = publication
-        if len(channel) > MAX_CHANNEL_BYTES or len(channel) + len(data) > self.max_message_bytes:
-            raise PublicationTooLong
+        if len(channel) > MAX_CHANNEL_BYTES:
+            raise PublicationTooLong(f"the name of the channel is too long (limit {MAX_CHANNEL_BYTES} bytes)")
+        if len(channel) + len(data) > self.max_message_bytes:
+            raise PublicationTooLong(self.too_long)
         if self._store.draining:
             raise StoreDraining
 

@@ -4,7 +4,7 @@ from gossip.store.errors import WriteRefused
 
 
 class PublicationTooLong(WriteRefused):
-    """A publication exceeds the size limit for a pub/sub batch or a channel name, so it can't be replicated."""
+    """A publication exceeds the size limit for a pub/sub batch or a channel name. The message is for the client."""
 
 
 class PublishBufferFull(WriteRefused):

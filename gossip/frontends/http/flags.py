@@ -200,7 +200,7 @@ def _name(key: bytes) -> str:
 
 def _check_context(request: Request) -> None:
     """Raises _EvaluationError unless the body is a JSON object whose `context` is an object. Both are optional."""
-    if not request.has_body:
+    if not (request.has_body and request.body):
         return
     try:
         content = parse_json(request.body)

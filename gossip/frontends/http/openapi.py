@@ -275,6 +275,10 @@ def _evaluate_flags(query: Query) -> Spec:
     )
 
 
+_FORMAT_JSON = FORMAT._replace(schema={"type": "string", "enum": ["json"], "default": "json"})
+"""The document describes the responses in JSON, so it leaves out `format=text`."""
+
+
 def _operation(
     id: str, summary: str, parameters: list[Spec], responses: dict[int, Spec], *errors: int, body: Spec | None = None
 ) -> Spec:
@@ -286,7 +290,7 @@ def _operation(
     return {
         "operationId": id,
         "summary": summary,
-        "parameters": [*parameters, _in_query(FORMAT)],
+        "parameters": [*parameters, _in_query(_FORMAT_JSON)],
         "responses": {str(status): spec for status, spec in (responses | refs).items()},
         **({"requestBody": body} if body else {}),
     }

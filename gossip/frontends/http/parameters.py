@@ -76,7 +76,7 @@ _PAGE_LIMIT: Spec = {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}
 
 FORMAT = Parameter(
     "format",
-    {"type": "string", "enum": ["json"], "default": "json"},
+    {"type": "string", "enum": ["json", "text"]},
     "Asks for JSON, also for errors. Without it, send `Accept: application/json`.",
 )
 """Each route has this parameter."""
@@ -140,7 +140,7 @@ IMPORT = (
 WATCH = (
     Parameter("k", array(KEY), "keys"),
     Parameter("prefix", array(STRING), "watch keys that begin with this text"),
-    Parameter("since", STRING, "continue after the event with this ID"),
+    Parameter("since", STRING, "continue after the event with this ID; `none` begins with a reset"),
     Parameter(
         "timeout",
         {"type": "number", "minimum": 0, "maximum": round(MAX_POLL_SECONDS)},

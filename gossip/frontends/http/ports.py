@@ -32,7 +32,7 @@ def open_client_port(settings: Settings, services: ApiServices, credentials: Cre
         HttpServer,
         route=with_json_errors(access),
         route_version=access.version,
-        key_prefixes=router.key_prefixes,
+        shapes=router.shapes,
         limits=client_limits(settings),
         requests=services.metrics.requests,
         connection_class=LoggedConnection if settings.access_log else Connection,

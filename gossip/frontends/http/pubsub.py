@@ -23,7 +23,6 @@ from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError, Response
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
-from gossip.pubsub.errors import PublicationTooLong
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 
@@ -33,7 +32,7 @@ _BATCH_SECONDS = 0.005
 _NAME_BYTES = SUBSCRIPTION_BYTES + 100
 """Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
 
-_TOO_LONG = "the message is too long (limit {} bytes); write it to the map, and publish its key"
+
 _CONNECTED = b": connected\n\n"
 """The server-sent events comment that tells a client that its subscriptions are active."""
 _KEEPALIVE = b":\n\n"
@@ -48,18 +47,16 @@ log = logging.getLogger("gossipcar.streams")
 
 def message_limit(services: ApiServices) -> BodyLimit:
     """Returns the size limit for the body of `POST /publish`."""
-    return BodyLimit(services.broker.bridge.max_message_bytes, _TOO_LONG)
+    bridge = services.broker.bridge
+    return BodyLimit(bridge.max_message_bytes, bridge.too_long)
 
 
 def publish(services: ApiServices, request: Request) -> Response:
     """Publishes the request body to a channel's subscribers in all pods. Waits if the broker applies backpressure."""
     broker, channel = services.broker, _parse_channel(request.head.query)
-    try:
-        if broker.try_publish(channel, request.body) is None:
-            require_worker()
-            broker.publish(channel, request.body)
-    except PublicationTooLong:
-        raise HttpError(413, _TOO_LONG.format(services.broker.bridge.max_message_bytes - len(channel))) from None
+    if broker.try_publish(channel, request.body) is None:
+        require_worker()
+        broker.publish(channel, request.body)
     return _SENT
 
 

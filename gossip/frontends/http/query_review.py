@@ -4,12 +4,12 @@ Another spelling of a parameter counts: another letter case, `-` or camel case i
 value. It stays ignored beside the documented spelling, or with an invalid value, because earlier releases accepted such
 requests. The original API's `k` has no other spelling.
 
-A review never depends on the values of `k`, so the request cache keeps it for all requests of a shape.
+A review depends neither on the values of `k` nor on those of unknown parameters, so the request cache keeps it for all
+requests of a shape.
 """
 
 import re
 from collections.abc import Collection, Iterator, Sequence
-from functools import lru_cache
 from itertools import chain, islice
 from typing import NamedTuple
 from urllib.parse import quote
@@ -43,6 +43,8 @@ _VALUES = ("v", "val", "value", "data", "body", "message")
 _find_names = re.compile(rb"(?:^|&)(format=[^&]*|[^&=]*=?)").findall
 """Returns each name with its `=`, and `format` with its value, too."""
 
+_NUMBER = "[0-9][0-9.]*"
+"""A cache buster without a name: a time, or a random fraction."""
 
 _MAX_REVIEWED = 32
 """The most parameters of a query that are reviewed, besides repeatable ones. A review runs on the event loop."""
@@ -100,8 +102,13 @@ class QueryReviewer:
         self._is_read = is_read
         self._has_conditions = has_conditions
         self._has_body = has_body
-        self._cached_advice = lru_cache(maxsize=16)(self._advise)
-        """A cache buster gives each request a new shape, and searching for a similar name would double its CPU."""
+        known = "|".join("".join(f"{letter}[-_]*" for letter in fold(name)) for name in self._parameters)
+        self._ignored = re.compile(rf"(?i)(?<![^&])(?:(?!(?:{known})=)([-.\w]+=)[^&]*|{_NUMBER}(?![^&]))".encode())
+        """Matches a parameter whose name is no known one in any spelling, or a bare number. The group is `name=`."""
+
+    def blank_ignored(self, query: bytes) -> bytes:
+        """Returns a query with the same review, but without what varies in cache busters: `_=17&0.8` gives `_=0&0`."""
+        return self._ignored.sub(rb"\g<1>0", query)
 
     def review(self, head: RequestHead) -> Review | None:
         """Returns None if each parameter counts as it is written, and no header is meant as the parameter `ttl`."""
@@ -153,7 +160,7 @@ class QueryReviewer:
     def _is_documented(self, typed: _Typed) -> bool:
         parameter = self._parameters.get(typed.name)
         if parameter is FORMAT:
-            return typed.value == "json"
+            return FORMAT.allows(typed.value or "")
         return parameter is not None and not (parameter.schema is SWITCH and typed.value is None)
 
     def _respell(self, typed: _Typed) -> _Typed | None:
@@ -177,12 +184,15 @@ class QueryReviewer:
 
     def _explain(self, ignored: _Typed, documented: Collection[str]) -> Problem:
         """`documented` has the parameters that the query has in their documented spelling."""
-        start, parameter = f"the parameter {shown(ignored.name)} is ignored", self._by_fold.get(fold(ignored.name))
+        is_number = ignored.value is None and re.fullmatch(_NUMBER, ignored.name)
+        start = "a number without a name is ignored" if is_number else f"the parameter {shown(ignored.name)} is ignored"
+        parameter = self._by_fold.get(fold(ignored.name))
         if parameter and parameter.name in documented:
             return _problem(f"{start}, because the query also has {parameter.name}=<value>")
         if parameter:
-            return _problem(f"{start}; write {parameter.name}={'json' if parameter is FORMAT else '<a valid value>'}")
-        if advice := self._cached_advice(fold(ignored.name)[:40]):
+            valid = "json or format=text" if parameter is FORMAT else "<a valid value>"
+            return _problem(f"{start}; write {parameter.name}={valid}")
+        if advice := self._advise(fold(ignored.name)[:40]):
             return _problem(f"{start}; {advice}")
         advice = f"this route takes {', '.join(self._parameters)}"
         if ignored.value is not None:

@@ -18,6 +18,7 @@ from gossip.frontends.http.flags import (
     evaluate_flags,
     watch_flags,
 )
+from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
 from gossip.frontends.http.formats.encoding import json_response
 from gossip.frontends.http.formats.parameters import has_parameter
 from gossip.frontends.http.ignored_input import with_warnings
@@ -46,6 +47,7 @@ from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
 from gossip.keyspace.effect import NONE
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
+from gossip.net.http.request_cache import Shapes
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.errors import WriteRefused
@@ -169,8 +171,16 @@ class Router:
             methods[route.method] = _Target(route, endpoint, reviewer if route in CLIENT_ROUTES else None)
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]
-        self.key_prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
+        self._key_prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
         """The paths that match all paths below them."""
+        blank_ignored = {
+            b"%b %b" % (method.encode(), path): target.reviewer.blank_ignored
+            for path, methods in self._routes.items()
+            for method, target in methods.items()
+            if target.reviewer
+        }
+        self.shapes = Shapes(self._key_prefixes, blank_ignored)
+        """For the request cache: the parts of a request target on which its endpoint doesn't depend."""
         paths = ", ".join(dict.fromkeys(route.path for route in routes))
         self._not_found = f"no such path on this port; use one of {paths}"
 
@@ -191,6 +201,10 @@ class Router:
         query = head.query
         if reviewer and (review := reviewer.review(head)):
             endpoint, query = self._reviewed(route, endpoint, review), review.correct(query)
+        if head.framing.chunked and not route.body:
+            endpoint = _receiving_empty_body(endpoint)
+        if is_changed_by_proxy(head.headers.get(b"if-match", b"")):
+            endpoint = endpoint.map_responses(blame_proxy)
         return endpoint._replace(waits=True) if has_parameter(query, "wait") else endpoint
 
     def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
@@ -232,7 +246,7 @@ class Router:
         """Returns the target of each method that a path supports; None if the path is unknown."""
         if path in self._routes:
             return self._routes[path]
-        for prefix in self.key_prefixes:
+        for prefix in self._key_prefixes:
             if path.startswith(prefix):
                 return self._routes[prefix]
         return None
@@ -248,6 +262,16 @@ def _refuse_body(head: RequestHead) -> Endpoint | None:
     if b"content-range" in head.headers and not _covers_whole_body(head.headers[b"content-range"], head.framing.length):
         return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
     return None
+
+
+def _receiving_empty_body(endpoint: Endpoint) -> Endpoint:
+    """Returns an endpoint for which an empty chunked body is no body. Clients send one for an empty stream."""
+
+    def answer(request: Request) -> Response:
+        request.receive_if_empty()
+        return endpoint.answer(request)
+
+    return endpoint._replace(answer=answer)
 
 
 def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:

@@ -29,7 +29,7 @@ STREAM = Response(200, (), "text/event-stream", (("Cache-Control", "no-store"), 
 
 
 STREAM_MESSAGES = StreamMessages(
-    too_many="too many watchers (limit {}); try again later",
+    too_many="too many watchers (limit {}); try again later, or raise MAX_WATCHERS",
     read_nothing="watcher disconnected, because it read nothing for too long",
     read_slowly="watcher disconnected, because too much data was waiting for slow watchers",
     failed="a watcher's stream failed",

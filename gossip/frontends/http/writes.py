@@ -66,7 +66,9 @@ def value_limit(services: ApiServices) -> BodyLimit:
 def json_limit(services: ApiServices) -> BodyLimit:
     """Returns the size limit for a JSON body with several values. The largest value fits, also in Base64."""
     limit = 2 * services.store.limits.value_bytes + 65_536
-    return BodyLimit(limit, "the body is too long (limit {} bytes); write fewer values at once")
+    return BodyLimit(
+        limit, "the body is too long (limit {} bytes); write fewer values at once, or raise MAX_VALUE_BYTES"
+    )
 
 
 def _full(store: Store, _: WriteRefused) -> HttpError:
@@ -91,7 +93,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
     OutOfRange: _always(409, "the total would be out of range; add less"),
     IsCounter: _always(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"),
     DamagedCollection: _always(409, "the key holds a damaged hash or set; delete it"),
-    PublicationTooLong: _always(413, "the message is too long; publish a shorter one"),
+    PublicationTooLong: lambda _, error: HttpError(413, str(error)),
     PublishBufferFull: _always(503, _TOO_MANY_MESSAGES),
 }
 

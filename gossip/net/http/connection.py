@@ -194,7 +194,7 @@ class Connection(PipelinedConnection):
         except IncompleteRequest as incomplete:
             if not (self.partial and self.partial.is_timed_out):
                 raise
-            response, close = request_timeout(incomplete.part).response, True
+            response, close = request_timeout(self.server.limits, incomplete.part).response, True
         except ClientGone:
             raise
         except NeedsThread:

@@ -66,9 +66,9 @@ def parse_head(head: bytes, limits: Limits) -> RequestHead:
     if major != b"1":
         raise HttpError(505, "the HTTP version is not supported; use HTTP/1.1 or HTTP/1.0", close=True)
     if len(target) > limits.target_bytes:
-        raise target_too_long(limits)
+        raise target_too_long(limits, limits.target_bytes, "MAX_TARGET_BYTES")
     minor_version = int(minor)
-    headers, framing = _parse_headers(block, minor_version, limits.fields)
+    headers, framing = _parse_headers(block, minor_version, limits)
     if not target.startswith(b"/") and target != b"*":
         target, headers = _origin_form(target, headers)
     path, _, query = target.partition(b"?")
@@ -82,11 +82,10 @@ def check_partial_head(received: bytes) -> None:
         _refuse_line(line)
 
 
-def target_too_long(limits: Limits) -> HttpError:
-    """Returns the 414 error for a request whose path and query exceed `limits.target_bytes`."""
-    return HttpError(
-        414, f"path and query are too long (limit {limits.target_bytes} bytes); send fewer or shorter keys", close=True
-    )
+def target_too_long(limits: Limits, limit: int, setting: str) -> HttpError:
+    """Returns the 414 error for a request whose path and query exceed `limit` bytes, the value of `setting`."""
+    advice = f"send fewer or shorter keys{limits.or_raise(setting)}"
+    return HttpError(414, f"path and query are too long (limit {limit} bytes); {advice}", close=True)
 
 
 def _refuse_line(line: bytes) -> NoReturn:
@@ -103,16 +102,17 @@ def _refuse(message: str) -> NoReturn:
     raise HttpError(400, message, close=True)
 
 
-def _parse_headers(block: bytes, minor: int, max_lines: int) -> tuple[Mapping[bytes, bytes], Framing]:
+def _parse_headers(block: bytes, minor: int, limits: Limits) -> tuple[Mapping[bytes, bytes], Framing]:
     """Returns the headers by lower-case name, and the framing that they declare. Raises HttpError.
 
     `block` is the part of a head after the request line: header lines, each with its CRLF, and the empty line. `minor`
-    is the minor HTTP version, and `max_lines` is the limit on header lines.
+    is the minor HTTP version.
     """
     lines = block[:-4].split(b"\r\n") if len(block) > 2 else []
-    if len(lines) > max_lines:
+    if len(lines) > limits.fields:
         _refuse_stray_breaks(block)
-        raise HttpError(431, f"too many headers (limit {max_lines}); send fewer", close=True)
+        advice = f"send fewer{limits.or_raise('MAX_FIELDS')}"
+        raise HttpError(431, f"too many headers (limit {limits.fields}); {advice}", close=True)
     is_cacheable = len(block) <= _MAX_CACHED_HEADERS_BYTES
     parse_field = _parse_field_cached if is_cacheable else _parse_field
     headers = dict(map(parse_field, lines))

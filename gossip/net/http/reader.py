@@ -172,13 +172,7 @@ class Reader:
         if BARE_LF.search(partial_head, 0, limit):
             raise HttpError(400, "a line ends with a bare LF; end lines with CRLF", close=True)
         if len(partial_head) > limit:
-            if b"\r\n" not in partial_head[:limit]:
-                raise target_too_long(self._limits)
-            raise HttpError(
-                431,
-                f"request line and headers are too long (limit {limit} bytes); send fewer keys or headers",
-                close=True,
-            )
+            raise _head_too_long(self._limits, partial_head)
         check_partial_head(partial_head)
 
     def read_body(self, length: int) -> bytes:
@@ -302,7 +296,7 @@ class Reader:
         except TimeoutError:
             if self._ends_at <= self._deadline:
                 raise ClientGone from None
-            raise request_timeout(part) from None
+            raise request_timeout(self._limits, part) from None
         except OSError:
             raise ClientGone from None
         if not received:
@@ -310,6 +304,18 @@ class Reader:
         return received
 
 
-def request_timeout(part: str) -> HttpError:
+def _head_too_long(limits: Limits, head: bytes) -> HttpError:
+    """Returns the error for a head of over `limits.head_bytes`: 414 if the request line alone has them, or else 431."""
+    if b"\r\n" in head[: limits.head_bytes]:
+        advice = f"send fewer keys or headers{limits.or_raise('MAX_HEAD_BYTES')}"
+        message = f"request line and headers are too long (limit {limits.head_bytes} bytes); {advice}"
+        return HttpError(431, message, close=True)
+    if limits.target_bytes < limits.head_bytes:
+        return target_too_long(limits, limits.target_bytes, "MAX_TARGET_BYTES and MAX_HEAD_BYTES")
+    return target_too_long(limits, limits.head_bytes, "MAX_HEAD_BYTES")
+
+
+def request_timeout(limits: Limits, part: str) -> HttpError:
     """Returns the 408 error for a request whose `part`, "headers" or "body", did not arrive within the time limit."""
-    return HttpError(408, f"the {part} didn't arrive in time; send it faster", close=True)
+    advice = f"send it faster{limits.or_raise('REQUEST_SECONDS')}"
+    return HttpError(408, f"the {part} didn't arrive in time; {advice}", close=True)

@@ -68,8 +68,8 @@ class Request:
 
     @property
     def has_body(self) -> bool:
-        """Whether the request headers announce a body: a chunked one, or a Content-Length above 0."""
-        return self.head.framing.chunked or bool(self.head.framing.length)
+        """Whether the request has a Content-Length above 0, or a chunked body that is not known to be empty."""
+        return self._body != b"" if self.head.framing.chunked else bool(self.head.framing.length)
 
     @property
     def has_unread_body(self) -> bool:
@@ -117,6 +117,15 @@ class Request:
     def body(self) -> bytes:
         """The request body. Raises HttpError 411 if its length is not declared, and 413 if it is too long."""
         return self.receive_body() if self._body is None else self._body
+
+    def receive_if_empty(self) -> None:
+        """Reads a chunked body if it is empty, for an endpoint that takes none. Any other body stays unread."""
+        require_worker()  # the first chunk may not have arrived yet
+        try:
+            self.receive_body()
+        except HttpError as error:
+            if error.response.status != 413:
+                raise
 
     def receive_body(self) -> bytes:
         """Reads the request body from the connection and returns it. Call this method at most once.

@@ -1,6 +1,6 @@
 """The cache of parsed and routed request heads, with which a client's further requests skip the parser and the router.
 
-A client's requests differ mostly in their keys and tracing headers. A head without these is its *shape*.
+A client's requests differ mostly in their keys, tracing headers and cache busters. A head without these is its *shape*.
 
 - Routed by shape: a cached result was computed from the shape alone, so it holds for each request with that shape. A
   request that differs in anything else, such as its token or its origin, gets a decision of its own.
@@ -9,7 +9,8 @@ A client's requests differ mostly in their keys and tracing headers. A head with
 """
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
 from gossip.net.http.parser import RequestHead, parse_head
@@ -32,6 +33,15 @@ such as `X-TTL` stay, because the router warns about them."""
 _BLANK_LINE = b"\r\nx-:"
 """The placeholder for such a line, so that the header still counts toward the limit on headers."""
 _blank_keys = re.compile(rb"(?<![^&])k=[^&]*").sub
+
+
+class Shapes(NamedTuple):
+    """The parts of a request target that a router doesn't depend on, besides the values of `k`."""
+
+    key_prefixes: Iterable[bytes] = ()
+    """The beginnings of paths whose rest is a key."""
+    blank_ignored: Mapping[bytes, Callable[[bytes], bytes]] = {}
+    """By method and path without its key, such as `GET /map`: returns a query without the values that are ignored."""
 
 
 class Routing:
@@ -64,17 +74,15 @@ _Heads = dict[bytes, RoutedHead]
 class RequestCache:
     """Parses and routes request heads. Thread-safe."""
 
-    def __init__(
-        self, route: Router, limits: Limits, get_version: Callable[[], object], key_prefixes: Iterable[bytes]
-    ) -> None:
-        """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens. In a path
-        that starts with one of the `key_prefixes`, the rest is a key."""
+    def __init__(self, route: Router, limits: Limits, get_version: Callable[[], object], shapes: Shapes) -> None:
+        """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens."""
         self._route = route
         self._limits = limits
         self._get_version = get_version
         self._version: object = None
-        prefixes = b"".join(re.escape(prefix) + b"|" for prefix in key_prefixes)
+        prefixes = b"".join(re.escape(prefix) + b"|" for prefix in shapes.key_prefixes)
         self._match_start = re.compile(_START % prefixes).match
+        self._blank_ignored = shapes.blank_ignored
         self._clear()
 
     def _clear(self) -> None:
@@ -91,8 +99,13 @@ class RequestCache:
         by_shape, by_bytes = self._by_shape_and_bytes
         path, query = start.group(1, 3)
         rest, tracing_headers = _blank_tracing(_BLANK_LINE, raw[end:])
-        shape = b"%b?%b%b" % (raw[: start.end(2)], _blank_keys(b"k=", query), rest)
+        method_and_path, query_shape = raw[: start.end(2)], _blank_keys(b"k=", query)
+        shape = b"%b?%b%b" % (method_and_path, query_shape, rest)
         found = by_shape.get(shape)
+        if found is None and (blank_ignored := self._blank_ignored.get(method_and_path)):
+            # Few requests have a cache buster, so the others are not searched for one.
+            shape = b"%b?%b%b" % (method_and_path, blank_ignored(query_shape), rest)
+            found = by_shape.get(shape)
         if found is None:
             found = self._parse_and_route(shape)
             if len(shape) <= _MAX_CACHED_HEAD_BYTES:

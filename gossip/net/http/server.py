@@ -5,12 +5,12 @@ The server runs the event loop of `gossip.net.server` instead of a thread per co
 parser takes longer than a whole GET.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from http.server import ThreadingHTTPServer
 
 from gossip.net.http.connection import Connection
 from gossip.net.http.request import Router
-from gossip.net.http.request_cache import RequestCache
+from gossip.net.http.request_cache import RequestCache, Shapes
 from gossip.net.limits import Limits, MemoryBudgets
 from gossip.net.server import ConnectionClass, Server
 from gossip.net.tls import ServerTls
@@ -30,17 +30,17 @@ class HttpServer(Server, ThreadingHTTPServer):
         connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
-        key_prefixes: Iterable[bytes] = (),
+        shapes: Shapes = Shapes(),  # noqa: B008 - immutable
         memory_budgets: MemoryBudgets | None = None,
         before_serving: Callable[[], object] = lambda: None,
     ) -> None:
         """Binds the socket and listens. Raises OSError.
 
         `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
-        when that state changes. In a path that starts with one of the `key_prefixes`, the rest is a key, which `route`
-        must not depend on. `Server` explains the other arguments.
+        when that state changes. `shapes` names the parts of a target that `route` doesn't depend on. `Server` explains
+        the other arguments.
         """
-        self.request_cache = RequestCache(route, limits, route_version, key_prefixes)
+        self.request_cache = RequestCache(route, limits, route_version, shapes)
         super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)
 
     def service_actions(self) -> None:

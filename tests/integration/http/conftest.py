@@ -18,6 +18,7 @@ http {{
   access_log off; client_body_temp_path {folder}; proxy_temp_path {folder}; fastcgi_temp_path {folder};
   uwsgi_temp_path {folder}; scgi_temp_path {folder}; client_max_body_size 2m;
   client_body_buffer_size 2m; proxy_max_temp_file_size 0;
+  gzip on; gzip_types application/json; gzip_min_length 0;
   upstream car {{ server 127.0.0.1:{node}; keepalive 4; }}
   server {{
     listen 127.0.0.1:{port};

@@ -122,6 +122,21 @@ def test_nginx_with_kept_connections(node: RunningNode, nginx_url: str) -> None:
             assert session.get(url, params={"k": "nginx"}, timeout=10).content == b"nginx=" + body + b"\n"
 
 
+def test_etag_that_nginx_has_weakened_is_refused_with_the_cause(nginx_url: str) -> None:
+    url = f"{nginx_url}/map/settings"
+    requests.put(url, json={}, timeout=10)
+    weak = requests.get(url, timeout=10).headers["ETag"]
+    strong = weak.removeprefix("W/")
+    for changed in (weak, strong[:-1] + '-gzip"'):
+        refused = requests.put(url, json=[], headers={"If-Match": changed}, timeout=10)
+        assert (refused.status_code, refused.text) == (
+            412,
+            "If-Match has an ETag that a proxy has changed, which never matches; remove its W/ or its suffix such as "
+            "-gzip, or turn off the proxy's compression\n",
+        )
+    assert requests.put(url, json=[], headers={"If-Match": strong}, timeout=10).status_code == 204
+
+
 def test_curl_prints_events_at_once(node: RunningNode) -> None:
     command = [program("curl"), "-sSN", f"{node.url}/watch?k=curl"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as curl:

@@ -4,6 +4,7 @@ Only the addresses and the client's timeout are replaced.
 """
 
 import socket
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -13,9 +14,11 @@ from websockets.sync.client import ClientConnection
 
 from gossip.client import Client
 from tests.compat.applications import Pods
-from tests.packaging.docs.recipes import CALLS, RECIPES, Application
+from tests.packaging.docs.markdown import DOCS
+from tests.packaging.docs.recipes import CALLS, RECIPES, Application, code
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.programs import program
 
 PRESENCE_SERVER = {
     "python": """
@@ -204,3 +207,18 @@ def test_every_recipe_is_tested() -> None:
     elsewhere = ["Feature flags", "Rate limits in Express"]  # in tests/compat/openapi and tests/compat/redis
     here = ["Presence", "Cache invalidation", "Live updates", "Rate limits"]
     assert sorted(titles) == sorted(elsewhere + here)
+
+
+def test_event_source_learns_of_a_restart_before_its_first_change(packages: Path) -> None:
+    with ExitStack() as stack:
+        pods = Pods("--redis-port")
+        stack.callback(pods.kill)
+        source = code((DOCS / "api-events.md").read_text(), "js").replace("http://localhost:8001", pods.nodes[0].url)
+        command = ["timeout", "60", program("node"), "--input-type=module", "-e", source]
+        watcher = stack.enter_context(subprocess.Popen(command, cwd=packages, stdout=subprocess.PIPE, text=True))
+        stack.callback(watcher.terminate)
+        assert watcher.stdout.readline() == "read the keys\n"
+        pods.during_crash(lambda: pods.nodes[1].put("door", b"missed"))
+        assert watcher.stdout.readline() == "read the keys\n"
+        pods.nodes[1].put("door", b"open")
+        assert "open\n" in watcher.stdout

@@ -4,17 +4,25 @@
   only if the request lacks the corresponding ETag header.
 """
 
+import re
 import time
 from collections.abc import Mapping
 
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.encoding import etag
-from gossip.net.http.response import HttpError
+from gossip.net.http.response import HttpError, Response, text_response
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Condition
 
 _DATE_FORMATS = ("%a, %d %b %Y %H:%M:%S GMT", "%A, %d-%b-%y %H:%M:%S GMT", "%a %b %d %H:%M:%S %Y")
 """The standard HTTP date format, and two obsolete formats that servers must accept (RFC 9110, section 5.6.7)."""
+
+_MARK_OF_PROXY = re.compile(rb"W/|-(gzip|deflate|br|zstd)\b")
+"""Matches what a proxy adds to the ETag of a response that it compresses: nginx a prefix, Apache and Caddy a suffix."""
+_CHANGED_BY_PROXY = (
+    "If-Match has an ETag that a proxy has changed, which never matches; remove its W/ or its suffix such as -gzip, or "
+    "turn off the proxy's compression"
+)
 
 
 def has_condition(headers: Mapping[bytes, bytes]) -> bool:
@@ -52,6 +60,16 @@ def is_not_modified(headers: Mapping[bytes, bytes], entry: Entry, has_date: bool
 def condition_failed() -> HttpError:
     """Returns the 412 error for a request whose condition does not hold for the current value."""
     return HttpError(412, "the value on this node doesn't match the condition; read it again")
+
+
+def is_changed_by_proxy(if_match: bytes) -> bool:
+    """Returns whether the value of If-Match has a weak ETag, or one with the suffix of a compression."""
+    return bool(_MARK_OF_PROXY.search(if_match))
+
+
+def blame_proxy(response: Response) -> Response:
+    """Replaces the message of a 412, whose usual advice to read the value again would repeat for ever."""
+    return text_response(412, _CHANGED_BY_PROXY, response.headers) if response.status == 412 else response
 
 
 def _expectation(headers: Mapping[bytes, bytes]) -> Condition:

@@ -218,7 +218,8 @@ def parse_item(
         raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
     if len(value) > max_value_bytes:
-        raise HttpError(413, f"the value of {key!r} is too long: {len(value)} bytes (limit {max_value_bytes})")
+        size = f"{len(value)} bytes (limit {max_value_bytes})"
+        raise HttpError(413, f"the value of {key!r} is too long: {size}; write a shorter one, or raise MAX_VALUE_BYTES")
     ttl, content_type = item.get("ttl"), item.get("contentType")
     if content_type is None:
         content_type = ""

@@ -10,18 +10,23 @@ from gossip.net.http.request import Endpoint, Router
 from gossip.net.http.response import TEXT, Response
 
 _JSON_IN_URL = re.compile(rb"(^|&)format=json(&|$)", re.IGNORECASE)
+_TEXT_IN_URL = re.compile(rb"(^|&)format=text(&|$)", re.IGNORECASE)
 
 
 def asks_for_json(head: RequestHead) -> bool:
-    """Returns whether a request asks for JSON, with `format=json` in its query or with its Accept header."""
-    if head.query and _JSON_IN_URL.search(head.query):
+    """Returns whether a request asks for JSON: with `format=json`, or with its Accept header unless it has
+    `format=text`."""
+    if _JSON_IN_URL.search(head.query):
         return True
-    return wants_json(head.headers.get(b"accept", b""))
+    return wants_json(head.headers.get(b"accept", b"")) and not _TEXT_IN_URL.search(head.query)
 
 
 @lru_cache(maxsize=32)
 def wants_json(accept: bytes) -> bool:
-    """Returns whether an Accept header asks for JSON (RFC 9110, section 12.5.1)."""
+    """Returns whether an Accept header asks for JSON (RFC 9110, section 12.5.1).
+
+    JSON counts even behind a type that the client prefers, because programs with such clients rely on getting it.
+    """
     accept = accept.lower()
     if JSON.encode() not in accept:
         return False

@@ -121,7 +121,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     OutOfRange: lambda _: CommandError(OVERFLOW),
     IsCounter: lambda _: WrongType(),
     DamagedCollection: lambda _: CommandError(_DAMAGED, is_reported=True),
-    PublicationTooLong: lambda _: OverLimit("the message is too long"),
+    PublicationTooLong: lambda error: OverLimit(str(error)),
     PublishBufferFull: lambda _: OverLimit("too many messages were published at once; try again in a second"),
 }
 

@@ -2,12 +2,14 @@ import json
 
 import pytest
 
+from gossip.config.settings import load_settings
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.negotiation import with_json_errors
+from gossip.frontends.limits import client_limits
 from gossip.net.http.response import HttpError, Response
 from tests.support.fakes import request_of, text_of
 from tests.unit.frontends.http.api import Api, outcome
-from tests.unit.net.http.serving import connect, serving
+from tests.unit.net.http.serving import bodies, connect, serving, talk
 
 SENTENCE = "none of the keys asked for is in the map"
 
@@ -42,6 +44,7 @@ def test_client_that_asks_for_json_gets_json_errors(target: str, headers: list[s
     [
         ("/map/a", []),
         ("/map?k=format=json", []),
+        ("/map/a?format=text", ["Accept: application/json"]),
         ("/map/a?format=jsonp", ["Accept: */*"]),
         # The Python client sends this Accept header without a User-Agent.
         ("/map?k=a", ["Accept: application/json"]),
@@ -69,3 +72,28 @@ def test_invalid_request_gets_a_json_error_whichever_thread_it_needs() -> None:
 def test_refused_request_gets_a_json_error_and_its_headers() -> None:
     response = get("/stats?format=json", host="evil.example")
     assert (response.status, json.loads(text_of(response))["status"]) == (421, 421)
+
+
+LONG_URL = "path and query are too long (limit {} bytes); send fewer or shorter keys, or raise "
+
+
+@pytest.mark.parametrize(
+    ("settings", "length", "message"),
+    [
+        ({}, 10_000, LONG_URL.format(8192) + "MAX_TARGET_BYTES"),
+        ({}, 20_000, LONG_URL.format(8192) + "MAX_TARGET_BYTES and MAX_HEAD_BYTES"),
+        ({"MAX_TARGET_BYTES": "64Ki"}, 20_000, LONG_URL.format(16384) + "MAX_HEAD_BYTES"),
+        (
+            {"MAX_HEAD_BYTES": "1000"},
+            980,
+            "request line and headers are too long (limit 1000 bytes); send fewer keys or headers, or raise "
+            "MAX_HEAD_BYTES",
+        ),
+        ({"MAX_FIELDS": "1"}, 1, "too many headers (limit 1); send fewer, or raise MAX_FIELDS"),
+    ],
+    ids=["target", "both", "head limits the target", "head", "fields"],
+)
+def test_limit_on_a_head_names_the_setting_that_applies(settings: dict[str, str], length: int, message: str) -> None:
+    with serving(limits=client_limits(load_settings({}, settings))) as server:
+        response = talk(server, b"GET /%b HTTP/1.1\r\nHost: x\r\nAccept: */*\r\n\r\n" % (b"a" * length))
+    assert bodies(response) == [message.encode() + b"\n"]

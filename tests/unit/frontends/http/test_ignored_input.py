@@ -11,7 +11,7 @@ from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.net.http.request import Request
 from gossip.net.http.request_cache import RequestCache
-from gossip.net.http.response import StreamResponse
+from gossip.net.http.response import HttpError, StreamResponse
 from tests.support.fakes import FakeMonotonicClock, request_of
 from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
 
@@ -106,7 +106,7 @@ def test_other_spelling_has_the_result_of_the_documented_one(typed, documented, 
         ("GET /keys?prefix=p/&prefix=q/", "the parameter 'prefix' is repeated; give it once"),
         ("GET /watch?key=door", "the parameter 'key' is ignored; did you mean k?"),
         ("GET /map?key=a", "the parameter 'key' is ignored; did you mean k?"),
-        ("GET /map?k=a&format=xml", "the parameter 'format' is ignored; write format=json"),
+        ("GET /map?k=a&format=xml", "the parameter 'format' is ignored; write format=json or format=text"),
     ],
 )
 def test_ignored_parameter_is_named_with_its_remedy_and_logged_once(api, line, warning, caplog):
@@ -180,7 +180,7 @@ def test_correct_request_gets_the_endpoint_without_any_wrapper(api):
 
 
 def test_requests_of_one_shape_keep_their_own_keys(api):
-    cache = RequestCache(api.route, WIDE, object, api.route.key_prefixes)
+    cache = RequestCache(api.route, WIDE, object, api.route.shapes)
     for key in ("x", "y"):
         raw = f"PUT /map?TTL=50&k={key} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n".encode()
         request = request_of(raw + b"1")
@@ -196,6 +196,29 @@ def test_cache_buster_on_a_read_is_only_in_the_response(api, buster, caplog):
         response = send(api, f"GET {target}{buster}")
         assert (response.status, len(warnings(response))) == (200, 1)
     assert (caplog.messages, api.services.ignored_input.recent()) == ([], [])
+
+
+@pytest.mark.parametrize("target", ["/map?k=a&_=%d", "/map?t=%dx&k=a", "/map/a?0.%d", "/keys?prefix=p&no-cache=%d"])
+def test_requests_that_differ_in_their_cache_buster_are_routed_once(api, target):
+    routed = []
+    cache = RequestCache(lambda head: routed.append(head) or api.route(head), WIDE, object, api.route.shapes)
+    for number in range(3):
+        cache.find(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % (target % number).encode())
+    assert len(routed) == 1
+
+
+def test_any_query_gets_the_same_response_with_the_request_cache(api):
+    names = ["k", "K", "_", "t", "limit", "LIMIT", "li-mit_", "_limit", "%6cimit", "values", "format", "Format", "7"]
+    pairs = [f"{name}{value}" for name in names for value in ("", "=", "=a", "=0", "=1", "=json")]
+    rng, cache = random.Random(1), RequestCache(api.route, WIDE, object, api.route.shapes)
+    for _ in range(300):
+        target = f"{rng.choice(['/keys', '/map'])}?{'&'.join(rng.sample(pairs, 3))}"
+        head, routing = cache.find(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % target.encode())
+        try:
+            response = routing.endpoint.answer(Request(head))
+        except HttpError as error:
+            response = error.response
+        assert response == api.get(target), target
 
 
 @pytest.mark.parametrize("body", [None, b""], ids=["no length", "length 0"])
@@ -218,7 +241,7 @@ def test_pattern_or_list_of_keys_that_finds_nothing_gets_a_hint(api):
 
 
 def test_ttl_in_a_header_is_named_although_the_request_cache_drops_other_x_headers(api):
-    cache = RequestCache(api.route, WIDE, object, api.route.key_prefixes)
+    cache = RequestCache(api.route, WIDE, object, api.route.shapes)
     named = []
     for header in (b"X-Trace", b"X-TTL"):
         head, routing = cache.find(b"PUT /map/a HTTP/1.1\r\nHost: x\r\n%b: 60\r\nContent-Length: 1\r\n\r\n" % header)

@@ -286,7 +286,7 @@ def test_one_invalid_item_prevents_the_whole_write(api: Api) -> None:
 
 def test_write_of_many_keys_has_limits() -> None:
     api = Api(limits=StoreLimits(value_bytes=10, store_bytes=5))
-    too_large = "the value of 'a' is too long: 11 bytes (limit 10)"
+    too_large = "the value of 'a' is too long: 11 bytes (limit 10); write a shorter one, or raise MAX_VALUE_BYTES"
     assert outcome(api.post("/map", {"a": {"value": "x" * 11}})) == (413, too_large)
     assert api.post("/map", b" " * (2 * 10 + 65_537)).status == 413
     assert api.post("/map", {"a": {"value": "x"}, "b": {"value": "1234"}}).status == 507

@@ -344,7 +344,8 @@ def test_command_has_a_limit_for_all_its_values() -> None:
 def test_long_names_of_channels_are_harmless() -> None:
     with serving() as redis, redis.client() as client:
         assert client.ask("PUBSUB", "NUMSUB", "x" * 70_000) == [b"x" * 70_000, 0]
-        assert client.ask("PUBLISH", "x" * 70_000, "") == "-OVERLIMIT the message is too long"
+        too_long = "-OVERLIMIT the name of the channel is too long (limit 1024 bytes)"
+        assert client.ask("PUBLISH", "x" * 70_000, "") == too_long
         assert str(client.ask("KEYS", "x" * 2000)).startswith("-OVERLIMIT the pattern is too long")
         assert client.ask("SUBSCRIBE", "a") == [b"subscribe", b"a", 1]
 
