@@ -53,6 +53,8 @@ class Limit(Enum):
     PATTERNS = "the pub/sub patterns of a node's clients", "subscribe to channels instead"
     CONNECTIONS = "the connections to a port", "make the clients' pools smaller, or raise MAX_CONNECTIONS"
     WATCHERS = "the HTTP watchers and subscribers", "share streams, or raise MAX_WATCHERS and MAX_CONNECTIONS"
+    CERTIFICATE = "the lifetime of the node's certificate, in days", "renew PEER_TLS_CERT"
+    CERTIFICATE_AUTHORITY = "the lifetime of its CA, in days", "renew the CA in PEER_TLS_CA, then PEER_TLS_CERT"
 
     def __init__(self, subject: str, remedy: str) -> None:
         self.subject = subject
@@ -76,6 +78,11 @@ def note(limit: Limit, used: float, maximum: float, key: bytes = b"") -> None:
     if used >= WARN_FROM * maximum > 0:
         key_prefix = key[: min(_PREFIX_BYTES, len(key) // 2)]
         _latest[limit] = _unlogged[limit] = _Use(used, maximum, key_prefix, time.monotonic())
+
+
+def clear(limit: Limit) -> None:
+    """Ends the report of a limit before `REMEMBER_SECONDS` have passed, because its cause is gone for good."""
+    _latest.pop(limit, None)
 
 
 def ratios() -> dict[str, float]:

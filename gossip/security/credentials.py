@@ -19,9 +19,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, NamedTuple, NoReturn, TypeVar
 
+from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
+from gossip.security.expiry import Expiry, find_expiries
 from gossip.security.secret_files import UnusableFile, read_secrets, read_tokens
 from gossip.security.signing import Signer
+from gossip.security.x509 import Certificate, find_chain, read_certificates
 
 CHECK_SECONDS = 1.0
 """Minimum seconds between two checks of whether a credential file has changed."""
@@ -110,8 +113,14 @@ class ReloadingValue(Generic[_Value]):
         return [(state.st_dev, state.st_ino, state.st_size, state.st_mtime_ns, state.st_ctime_ns) for state in states]
 
 
-class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
-    """The (server, client) pair of TLS contexts for mutual TLS between peers, reloaded when the files change."""
+class _Tls(NamedTuple):
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+    chain: list[Certificate]
+
+
+class Certificates(ReloadingValue[_Tls]):
+    """The TLS contexts for mutual TLS between peers, reloaded when the files change."""
 
     def __init__(self, cert: str, key: str, authority: str, now: Callable[[], float] = time.monotonic) -> None:
         """Loads the PEM files at the paths of the node's certificate, its private key, and the certificate authority.
@@ -122,13 +131,13 @@ class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
 
     def server(self) -> ssl.SSLContext:
         """Returns the current TLS context for accepting connections from peers."""
-        return self.get()[0]
+        return self.get().server
 
     def client(self) -> ssl.SSLContext:
         """Returns the current TLS context for connecting to peers."""
-        return self.get()[1]
+        return self.get().client
 
-    def _load_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    def _load_contexts(self) -> _Tls:
         for path in self._paths:
             # Open each file first, because the errors of `open` name the path, and the errors of `ssl` do not.
             open(path, "rb").close()
@@ -137,7 +146,8 @@ class Certificates(ReloadingValue[tuple[ssl.SSLContext, ssl.SSLContext]]):
         server.num_tickets = 0
         server.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION
         _check_handshake(server, client)
-        return server, client
+        cert, _, authority = self._paths
+        return _Tls(server, client, find_chain(read_certificates(cert), read_certificates(authority)))
 
     def _context(self, protocol: int) -> ssl.SSLContext:
         cert, key, authority = self._paths
@@ -226,6 +236,10 @@ class Credentials(NamedTuple):
     def client_tls(self) -> Callable[[], ssl.SSLContext] | None:
         """A function that returns the current TLS context for connecting to peers, or None without peer TLS."""
         return self.certificates.client if self.certificates else None
+
+    def expiries(self) -> list[Expiry]:
+        """Returns the certificates in use that are near their end; none without peer TLS."""
+        return find_expiries(self.certificates.get().chain, wall_micros()) if self.certificates else []
 
 
 def load_credentials(settings: Settings) -> Credentials:

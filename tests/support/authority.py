@@ -21,8 +21,8 @@ class Authority:
     def path(self, name: str) -> str:
         return str(self.folder / name)
 
-    def issue(self, name: str = "tls", days: float = 1) -> tuple[str, str]:
-        """Writes, or atomically replaces, a certificate that expires in `days`.
+    def issue(self, name: str = "tls", days: float = 20) -> tuple[str, str]:
+        """Writes, or atomically replaces, a certificate that expires in `days`, and has a lifetime of 30 days.
 
         Returns the paths of certificate and key.
         """

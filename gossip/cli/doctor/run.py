@@ -86,6 +86,7 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
         yield from (warning(each["subject"], each["text"]) for each in json.loads(ports.stats["warnings"]))
     else:
         yield from _own_warnings(settings, ignored_input)
+        yield from (warning("certificate", expiry.warning) for expiry in peers.credentials.expiries())
     if ports.has_other_settings:
         return  # further findings about the doctor's own settings would contradict the running node
     yield from check_scripts(settings)

@@ -14,6 +14,9 @@ _SHOWN = 5
 """The most prefixes, and the most keys, that one line of the doctor's report names."""
 _KEY_CHARACTERS = 200
 """The most characters of a key that the doctor's report shows."""
+_REPORTED_ELSEWHERE = (Limit.VALUE_BYTES, Limit.CERTIFICATE, Limit.CERTIFICATE_AUTHORITY)
+"""`check_large_values` also knows the values that were written at other nodes, and not those that have shrunk since.
+The node's own warnings have the date on which a certificate expires."""
 
 
 def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Iterator[Finding]:
@@ -38,13 +41,12 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
 
 
 def check_near_limits(stat: str) -> Iterator[Finding]:
-    """Yields a warning for each item of the statistic `nearLimits`. Values are left to `check_large_values`, which
-    also knows those that were written at other nodes, and not those that have shrunk since."""
+    """Yields a warning for each item of the statistic `nearLimits`, except those that have a better line."""
     limits = {limit.label: limit for limit in Limit}
     for item in filter(None, stat.split(",")):
         label, _, ratio = item.partition(":")
         limit = limits.get(label)  # a node of a later release may have more limits
-        if limit is not Limit.VALUE_BYTES:
+        if limit not in _REPORTED_ELSEWHERE:
             about = f"on {limit.subject}: {limit.remedy}" if limit else label
             yield warning(
                 "limits", f"within an hour, the node here has reached {float(ratio):.0%} of the limit {about}"
