@@ -100,7 +100,7 @@ class Tally:
     reading per request.
     """
 
-    __slots__ = ("_own_starts", "counts", "durations", "seconds", "untimed")
+    __slots__ = ("_own_starts", "counts", "durations", "seconds", "timed_at", "untimed")
 
     def __init__(self) -> None:
         self._own_starts: list[float] = []
@@ -112,6 +112,8 @@ class Tally:
         """Number of requests in each bucket of the duration histogram (DURATION_BOUNDS)."""
         self.seconds = 0.0
         """Sum of the durations of all timed requests, in seconds."""
+        self.timed_at = monotonic()
+        """Monotonic time of the latest call of `time`. A request that began earlier needs `set_own_start`."""
         self.untimed = 0
         """Number of requests in the current batch: answered, but not yet in the duration histogram."""
 
@@ -131,13 +133,13 @@ class Tally:
         self.untimed -= 1
         self._own_starts.append(start)
 
-    def time(self, start: float) -> float:
-        """Records the durations of the requests answered since the last call. Returns the current monotonic time.
+    def time(self, start: float) -> None:
+        """Records the durations of the requests answered since the last call.
 
         Each request is taken to have run from the monotonic time `start` until now, unless an earlier start was
         recorded for it with `set_own_start`.
         """
-        now = monotonic()
+        self.timed_at = now = monotonic()
         if self._own_starts:
             for own_start in self._own_starts:
                 self.durations[bisect_left(DURATION_BOUNDS, now - own_start)] += 1
@@ -148,7 +150,6 @@ class Tally:
             self.durations[bisect_left(DURATION_BOUNDS, duration)] += untimed
             self.seconds += untimed * duration
             self.untimed = 0
-        return now
 
 
 class RequestMetrics:

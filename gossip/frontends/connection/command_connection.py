@@ -131,7 +131,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._errors_owed = 0
         """Number of error replies still to send for commands refused under overload. The replies are counted instead of
         queued, so that they take no memory."""
-        self._work_started = 0.0
+        self._read_at = 0.0
+        """Monotonic time at which the parser last got input."""
+        self._next_started = 0.0
+        """`Call.started` of the next command: when its first bytes were read. Behind another command, that is taken to
+        be the last read before the other one ran."""
 
     def _on(self, event: Event) -> None:
         self._state = TRANSITIONS[self._state].get(event, self._state)
@@ -222,8 +226,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             packet = self._read_socket(RECEIVE_BYTES)
             if self._run_fast_path(packet):
                 return
-            self._on(Event.WORK)
             self._feed(packet)
+            self._on(Event.WORK)
         elif self._replies.held and self._replies.can_release:
             self._release_acked()
         elif not self._pipeline.can_answer or self._is_backed_up:
@@ -307,12 +311,12 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self.server.wake_at(self.deadline)
 
     def prepare_for_thread(self) -> None:
-        self._work_started = time.monotonic()
+        pass  # a worker thread uses the same non-blocking socket and the same parser
 
     def serve_blocking(self) -> bool:
         self._may_block = True
-        tally = self.server.requests.of_this_thread
-        self._replies.count_in(tally)
+        self._replies.count_in(self.server.requests.of_this_thread)
+        self._replies.record_latencies()  # the time for which this thread was idle belongs to no command
         try:
             if step := self._blocking_step:
                 self._blocking_step = None
@@ -328,15 +332,18 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._wait_to_send(self.server.limits.request_seconds, until=lambda: not self._output.backlog_bytes)
             return self.flush()
         finally:
-            tally.time(self._work_started)
+            self._replies.record_latencies()
             self._may_block = False
             self._replies.count_in(self._loop_tally)
 
     def on_close(self) -> None:
         self._account.close()
         self._account.release_share()
-        self._replies.count_in(self.server.requests.of_this_thread)
+        tally = self.server.requests.of_this_thread
+        self._replies.count_in(tally)
         self._replies.close()
+        if tally is not self._loop_tally:
+            self._replies.record_latencies()
         self._output.discard()
         self._input_share.release()
         self._input_share.release_acked()
@@ -397,6 +404,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     def _feed(self, packet: bytes) -> None:
         if packet:
+            self._read_at = time.monotonic()
+            if self._state is IDLE or not (self._has_input or self._parser.is_within_command):
+                self._next_started = self._read_at
             self._has_input = True
             self._parser.feed(packet)
             if self._replies.held:
@@ -438,7 +448,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._state is SHEDDING:
             self._send_owed_errors()
         replies, output, pipeline = self._replies, self._output, self._pipeline
-        started = now = time.monotonic()
+        started = time.monotonic()
         while self._state is not CLOSING and (not output.backlog_bytes or self._may_run()):
             if pipeline.has_started:
                 if not pipeline.can_answer:
@@ -446,7 +456,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 self._try_or_block(self._answer_oldest)
             elif not self._has_input:
                 return
-            elif not self._run_next(now):
+            elif not self._run_next():
                 self._has_input = False
                 pipeline.on_input_processed()
                 return
@@ -455,12 +465,14 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             if replies.held and replies.is_full:
                 self._block(self._await_acks)
             now = time.monotonic()
-            if now > started + TURN_SECONDS and self._may_block:
+            if now <= started + TURN_SECONDS:
+                continue
+            if self._may_block:
                 self._send_progress()
                 started = now
-            elif now > started + TURN_SECONDS:
-                if now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
-                    raise NeedsThread  # this client's commands are slow, so a worker thread runs its pipeline
+            elif now > started + 2 * TURN_SECONDS and self._parser.unread_bytes:
+                raise NeedsThread  # this client's commands are slow, so a worker thread runs its pipeline
+            else:
                 return  # this client's time slice on the event loop is over; `flush` schedules its next one
 
     def _send_progress(self) -> bool:
@@ -481,7 +493,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._input_share.release_acked()
         self.deadline = self._replies.deadline
 
-    def _run_next(self, now: float) -> bool:
+    def _run_next(self) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
         request, self._postponed = self._postponed, None
         try:
@@ -491,11 +503,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if request is None:
             return False
         if self._pipeline.unanswered:
-            if not self._follow(request, now):
+            if not self._follow(request):
                 self._postponed = request
                 self._start_pipeline()
         elif not isinstance(request, _NoCommand):
-            self._run_request(request, now)
+            self._run_request(request)
         elif isinstance(request, NeedsMemory):
             self._block(partial(self._acquire_input, request.bytes))
         else:
@@ -503,8 +515,9 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             return False
         return True
 
-    def _run_request(self, request: Request, now: float) -> None:
-        self._call, self._command_deadline = Call(now), 0.0
+    def _run_request(self, request: Request) -> None:
+        self._call, self._command_deadline = Call(self._next_started), 0.0
+        self._next_started = self._read_at
         if self._state is SHEDDING and self._shed(request):
             self._errors_owed += 1
             self._replies.count_and_log(self._call, 503, (self.backlog_error,))
@@ -539,24 +552,26 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         if self._account.private_bytes > COALESCE_BYTES:
             self._count_memory()  # ends the charge for encoding, or the queued reply would count twice
         self._replies.add(chunks, self._call, status)
-        if self._input_share.size and self._replies.held:
-            self._input_share.keep_until_acked()
-        elif self._input_share.size:
-            self._input_share.release()
+        if self._input_share.size:
+            if self._replies.held:
+                self._input_share.keep_until_acked()
+            else:
+                self._input_share.release()
         if self._account.has_share and len(self._pipeline.unanswered) <= 1:  # no other command is pending
             self._send()  # from now on, the client's account counts the reply
             self._account.release_share()
 
     # Pending commands
 
-    def _follow(self, request: Request | _NoCommand, now: float) -> bool:
+    def _follow(self, request: Request | _NoCommand) -> bool:
         """Dispatches a request behind the pending commands. Returns False if it must wait until they are answered."""
         if isinstance(request, _NoCommand) or self._state is SHEDDING or not self._pipeline.has_room:
             return False
-        self._call, self._command_deadline = Call(now), 0.0
+        self._call, self._command_deadline = Call(self._next_started), 0.0
         with suppress(MustWait, NeedsThread, WriteRefused):
             if self._may_follow(request):
                 self._pipeline.add(self._dispatch(request), self._call)
+                self._next_started = self._read_at
                 return True
         return False
 
@@ -639,6 +654,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         holding too much memory."""
         if self._output.send():
             self._stall_deadline = 0.0
+        if self._may_block:
+            self._replies.record_latencies()
         self._count_memory()
 
     def _wait_to_send(self, seconds: float, until: Callable[[], bool]) -> None:

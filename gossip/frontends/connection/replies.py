@@ -6,6 +6,7 @@ Invariants:
 - One wait per pipeline: later writes are sent to the peers while earlier ones still wait. Each write waits at most
   `WAIT_SECONDS`, counted from when it ran.
 - Counted once: each command is counted and logged once, with the reply that the client actually gets.
+- Timed until the reply: a command's latency begins at `Call.started`, whatever it has waited for since.
 """
 
 import logging
@@ -41,7 +42,7 @@ class Call:
     """The details of one command that the metrics and the access log need. The dispatcher fills them in."""
 
     started: float
-    """Monotonic time at which the node began to process the command."""
+    """Monotonic time at which the node read the command from the socket."""
     label: str = OTHER_METHOD
     keys: Sequence[bytes] = ()
     bytes_sent: int = 0
@@ -85,6 +86,7 @@ class Replies:
         self._output = output
         self._account = account
         self._client = client
+        self._logs_commands = port.logs_commands
         self._tally = tally
         """The request metrics of the thread that is serving the connection now."""
         self.record = record
@@ -117,13 +119,14 @@ class Replies:
         `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
         message.
         """
-        is_write = self.record.count != self._writes_seen and call is not None and self._needs_acks(call)
-        if is_write or self.held:
-            self._hold(chunks, call, status, is_write)
-            return
-        self._output.add(chunks)
-        if call:
-            self.count_and_log(call, status, chunks)
+        if self.record.count != self._writes_seen and call and self._needs_acks(call):
+            self._hold(chunks, call, status, is_write=True)
+        elif self.held:
+            self._hold(chunks, call, status, is_write=False)
+        else:
+            self._output.add(chunks)
+            if call:
+                self.count_and_log(call, status, chunks)
 
     def _needs_acks(self, call: Call) -> bool:
         """Whether the reply to `call`, a command that has just written, must wait for acks from peers."""
@@ -153,6 +156,10 @@ class Replies:
     def count_in(self, tally: Tally) -> None:
         """Counts further commands in `tally`, the metrics of the thread that takes over the connection."""
         self._tally = tally
+
+    def record_latencies(self) -> None:
+        """Ends the latencies of the commands that a worker thread has answered. An event loop does so for its own."""
+        self._tally.time(self._tally.timed_at)
 
     def count_input(self, size: int) -> None:
         """Counts `size` bytes, which the client has sent while replies are held, towards `is_full`."""
@@ -268,8 +275,11 @@ class Replies:
 
     def count_and_log(self, call: Call, status: int, chunks: Sequence[Chunk]) -> None:
         """Counts a command in the metrics, and writes it to the access log if that is on. `chunks` is its reply."""
-        self._tally.count(call.label, status)
-        if self._port.logs_commands:
+        tally = self._tally
+        tally.count(call.label, status)
+        if call.started < tally.timed_at:
+            tally.set_own_start(call.started)
+        if self._logs_commands:
             self._log(call, status, chunks)
         call.keys = ()  # the keys may take megabytes, and an idle connection keeps its last `Call`
 

@@ -50,7 +50,7 @@ class _Parked(NamedTuple):
     routing: Routing
     pending: AwaitedEvent
     started: float
-    """When the wait began, in seconds on the monotonic clock."""
+    """When the request began to arrive, in seconds on the monotonic clock."""
 
 
 class Connection(PipelinedConnection):
@@ -94,7 +94,8 @@ class Connection(PipelinedConnection):
         return super().serve_blocking()
 
     def _park(self, head: RequestHead, routing: Routing, pending: AwaitedEvent) -> None:
-        self._parked = _Parked(head, routing, pending, started=time.monotonic())
+        self._parked = _Parked(head, routing, pending, self.partial.started if self.partial else time.monotonic())
+        self.partial = None
         self.deadline = pending.start(on_done=partial(self.server.notify, self))
         self.server.wake_at(self.deadline)
 
@@ -106,7 +107,7 @@ class Connection(PipelinedConnection):
         tally.count(parked.routing.method_label, response.status)
         tally.set_own_start(parked.started)
         if self.reader.may_block:
-            self.work_started = tally.time(self.work_started)
+            tally.time(self.work_started)
         self.lingering = self._is_last_response(has_more=self.reader.has_request())
         self._send(response, parked.head, "close" if self.lingering else "")
 
@@ -140,7 +141,6 @@ class Connection(PipelinedConnection):
             except Exception:
                 response, self.lingering = _internal_error(), True
             if response.pending:
-                self.partial = None
                 self._park(head, routing, response.pending)
                 if end < len(received):
                     self.reader.feed(received[end:])

@@ -213,7 +213,9 @@ class PipelinedConnection(TlsConnection):
             finally:
                 self.reader.release_memory()
                 if self.reader.may_block:
-                    self.work_started = self.server.requests.of_this_thread.time(self.work_started)
+                    self.server.requests.of_this_thread.time(self.work_started)
+                    # The next request has waited behind this one since it was read.
+                    self.work_started = max(self.work_started, self.reader.read_at)
         # All input is consumed, so clear `partial`. It may still be set if what looked like the start of a request was
         # only the CR of an empty line between requests.
         self.partial = None

@@ -105,6 +105,8 @@ class Reader:
         """When the current head or body must be complete, in monotonic seconds; 0 until the reader first waits."""
         self.may_block = may_block
         """Whether the reader runs on a worker thread, where it may wait for bytes, and not on the event loop."""
+        self.read_at: MonotonicSeconds = 0.0
+        """When a worker thread last added bytes from the socket to the buffer."""
         self._ends_at = math.inf
         """When the connection is closed, even if a request is still arriving, in seconds on the monotonic clock."""
 
@@ -274,6 +276,7 @@ class Reader:
     def _receive_more(self, part: str) -> None:
         received = self._receive(part, partial(self._socket.recv, RECEIVE_BYTES))
         self._buffer, self._position = self._buffer[self._position :] + received, 0
+        self.read_at = time.monotonic()
 
     def _receive_into(self, missing: memoryview) -> int:
         return self._receive("body", partial(self._socket.recv_into, missing))

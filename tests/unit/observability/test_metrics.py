@@ -69,7 +69,7 @@ def test_requests_answered_together_have_one_duration(
     requests = RequestMetrics()
     requests.of_this_thread.count("GET", 200)
     requests.of_this_thread.count("GET", 404)
-    assert requests.of_this_thread.time(1000) == 1000 + seconds
+    requests.of_this_thread.time(1000)
     requests.of_this_thread.time(1000)
     counts, total = requests.durations
     assert (counts[interval], sum(counts)) == (2, 2)
