@@ -12,6 +12,7 @@ from urllib.request import urlopen
 
 from docs.limits import LIMITS
 from gossip.config.settings import SETTINGS, TOPICS, load_settings
+from gossip.config.shared_settings import SHARED_SETTINGS
 from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
@@ -131,6 +132,7 @@ def tables() -> dict[str, Table]:
         **dict(settings()),
         **{f"limits of {topic}": [("what", "limit", "beyond it"), *rows] for topic, rows in LIMITS.items()},
         "limits that warn": [("`limit`", "what is near its limit", "what to do"), *near],
+        "shared settings": [("setting", "if two nodes differ"), *SHARED_SETTINGS.items()],
         "routes": routes(),
         "metrics": metrics(),
         "Redis commands": redis_commands(),

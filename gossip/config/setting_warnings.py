@@ -1,11 +1,11 @@
-"""Finds the settings that let a node start, but that the user probably didn't intend: open ports, and guessed names.
+"""Finds the settings that let a node start, but are probably mistakes: open ports, and wrong names or values.
 
 The node logs these warnings at its start, and lists them in `/stats`, from which `doctor` and the status page take
-them. No warning has the value of a variable, which may be a secret.
+them. No warning has the value of an unknown variable, which may be a secret.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from gossip.config.settings import SERVICE_LINK, SETTINGS, Settings
@@ -18,6 +18,10 @@ _NAMES = [setting.name for setting in SETTINGS]
 _PREFIX = "GOSSIPCAR_"
 _MEANT_AS_MILLISECONDS = (100, 200, 250, 500, 1000, 2000)
 """Values of GOSSIP_INTERVAL that are usual in milliseconds, and unlikely in seconds."""
+
+_REFERENCE = re.compile(r"\$\([A-Za-z_][\w.-]*\)")
+"""Matches a reference to a variable in a manifest. Kubernetes leaves it as it is if it doesn't know the variable."""
+_USUAL_COMMAND_PORTS: dict[int | None, str] = {6379: "Redis", 11211: "memcached"}
 
 _OTHER_NAMES = {
     **dict.fromkeys(("MAXMEMORY", "MAX_MEMORY", "REDIS_MAXMEMORY"), "MAX_STORE_BYTES"),
@@ -62,8 +66,27 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
+    mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings)]
     open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
     return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
+
+
+def _find_unexpanded(settings: Settings) -> Iterator[str]:
+    """Yields a warning for each setting with a `$(NAME)`. It isn't refused, because a cluster may run with it."""
+    for setting in SETTINGS:
+        if setting.field in settings.explicit and (found := _REFERENCE.search(str(getattr(settings, setting.field)))):
+            risk = "; a new CLUSTER_NAME starts with an empty map" if setting.name == "CLUSTER_NAME" else ""
+            yield f"{setting.name} contains an unexpanded {found[0]}: define that variable earlier in env{risk}"
+
+
+def _find_confused_addresses(settings: Settings) -> Iterator[str]:
+    """Yields a warning for each address that belongs into another setting."""
+    for host in sorted({"0.0.0.0", "::"}.intersection(settings.client_hosts)):  # noqa: S104
+        yield f"CLIENT_HOSTS={host} has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"
+    protocols = {**_USUAL_COMMAND_PORTS, settings.redis_port: "Redis", settings.memcached_port: "memcached"}
+    for port in sorted({peer.port for peer in settings.peers} - {settings.default_peer_port}):
+        if port in protocols:
+            yield f"PEERS has the port {port}, which is for {protocols[port]} clients: list each node's PEER_PORT"
 
 
 def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:

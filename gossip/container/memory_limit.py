@@ -6,16 +6,13 @@ doesn't shrink its map, because its evictions would apply to all pods. It still 
 
 import logging
 import math
-import os
-from contextlib import suppress
 
 from gossip.config.settings import Settings
+from gossip.container import cgroup
 from gossip.observability import near_limit
 from gossip.observability.metrics import anonymous_bytes
 from gossip.observability.near_limit import Limit
 from gossip.parsing.units import format_size
-
-OWN_CGROUPS_FILE, CGROUP_ROOT = "/proc/self/cgroup", "/sys/fs/cgroup"
 
 _MIB = 2**20
 _STORE_FACTOR, _BASE_BYTES = 6, 64 * _MIB
@@ -34,7 +31,7 @@ class MemoryLimit:
     def __init__(self, settings: Settings) -> None:
         """Reads the limit."""
         self._settings = settings
-        self._files = _find_limit_files()
+        self._files = cgroup.find_files("memory", "memory.max", "memory.limit_in_bytes")
         self.bytes = _read_limit(self._files)
         """The limit at the latest check; None if there is none. Kubernetes can change it while the pod runs."""
         self._logged_warning = ""
@@ -67,31 +64,10 @@ class MemoryLimit:
             near_limit.note(Limit.MEMORY, anonymous_bytes() or 0, self.bytes)
 
 
-def _find_limit_files() -> list[str]:
-    """Returns the files with the memory limits of this process's cgroup and its ancestors, in cgroup v2 or v1.
-
-    A container often sees its own cgroup as the root, although its path in `OWN_CGROUPS_FILE` is longer. An ancestor's
-    limit may be shared with other processes, whose memory the node doesn't count.
-    """
-    files = []
-    with suppress(OSError, ValueError), open(OWN_CGROUPS_FILE, encoding="utf-8") as lines:
-        for line in lines:
-            _, controllers, path = line.rstrip("\n").split(":", 2)
-            if not controllers:
-                folder, name = CGROUP_ROOT, "memory.max"
-            elif "memory" in controllers.split(","):
-                folder, name = os.path.join(CGROUP_ROOT, "memory"), "memory.limit_in_bytes"
-            else:
-                continue
-            parts = [*filter(None, path.split("/"))]
-            files += [os.path.join(folder, *parts[:depth], name) for depth in range(len(parts) + 1)]
-    return [*filter(os.path.exists, files)]
-
-
 def _read_limit(files: list[str]) -> int | None:
-    """Returns the lowest limit in these files; None if there is none."""
-    limits = []
-    for name in files:
-        with suppress(OSError, ValueError), open(name, "rb") as file:  # cgroup v2 writes `max` for no limit
-            limits.append(int(file.read()))
+    """Returns the lowest limit in these files; None if there is none, for which cgroup v2 writes `max`.
+
+    An ancestor's limit may be shared with other processes, whose memory the node doesn't count.
+    """
+    limits = [int(word) for name in files for word in cgroup.read_words(name) if word.isdecimal()]
     return min((limit for limit in limits if limit < _UNLIMITED), default=None)

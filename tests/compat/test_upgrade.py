@@ -14,7 +14,7 @@ import pytest
 import requests
 from pymemcache.client.base import Client
 
-from tests.support.cluster import are_in_sync, authentication_failures, start_node
+from tests.support.cluster import are_in_sync, authentication_failures, peers_flag, start_node
 from tests.support.commands import doctor
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -96,6 +96,10 @@ def test_peer_of_an_earlier_release_is_in_sync_and_the_doctor_works_beside_it(an
         wait_until(lambda: requests.get(f"{new.url}/peers", timeout=5).json()["inSync"] == 1)
         flags = f"--client-port={old.client_port}", f"--peer-port={old.peer_port}"
         wait_until(lambda: doctor(*flags).about("sync") == ["ok sync: the node here is in sync with 1 of 1 peers"])
+        beside_new = f"--client-port={new.client_port}", f"--peer-port={new.peer_port}"
+        for own in (flags, beside_new):  # the old node can't tell its settings, so the doctor doesn't guess them
+            report = doctor(*own, peers_flag(ports), "--max-store-bytes=8Mi")
+            assert (report.status, report.about("settings")[1:]) == (0, [])
 
 
 def test_rolling_downgrade_keeps_the_map(any_release: Path) -> None:

@@ -124,6 +124,7 @@ messages = st.builds(
     relay_to=st.none() | st.builds(BroadcastRange, salt=u64, after=u64, until=u64),
     newcomers=st.lists(st.builds(Newcomer, node_id=u64, host=st.ip_addresses(v=4).map(str)), max_size=3),
     atomic=st.binary(max_size=8),
+    stats=st.binary(max_size=8),
 )
 
 

@@ -119,13 +119,29 @@ class NameLookup:
         self._found += discovery.addresses
         yield _check_records(name, discovery, _duration_since(start))
         own = self._settings.my_pod_ip
-        if own and discovery.addresses and all(address.host != own for address in discovery.addresses):
+        if own and discovery.addresses and not any(is_own_host(address.host, own) for address in discovery.addresses):
             yield warning(
                 subject,
                 f"this node's address, {own} (MY_POD_IP), is not among them, so peers can't find this node: the "
                 "Service needs `clusterIP: None`, `publishNotReadyAddresses: true`, and a selector that matches this "
                 "pod",
             )
+
+
+def is_own_host(host: str, my_pod_ip: str) -> bool:
+    """Returns whether an IP address is this pod's: MY_POD_IP, or with dual stack, its address in the other family."""
+    is_other_family = bool(my_pod_ip) and (":" in host) != (":" in my_pod_ip)
+    return host == my_pod_ip or (is_other_family and bind_problem(host) is None)
+
+
+def bind_problem(host: str) -> str | None:
+    """Returns why no socket can be bound to an IP address; None if it is an address of this machine."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, 0))
+    except OSError as error:
+        return str(error.strerror)
+    return None
 
 
 def _check_records(name: str, discovery: DnsDiscovery, duration: str) -> Finding:
@@ -164,7 +180,19 @@ class PeerCheck:
         self.credentials = load_credentials(settings)
         transport = Transport(MESSAGE_BUDGET, signer=self.credentials.signer, tls=self.credentials.client_tls)
         self._dialer = transport.dialer
+        self._answers: dict[int, tuple[Address, bytes]] = {}
+        """An address and the statistics of each peer that has answered, by node ID."""
         self._client = PeerClient(Membership(list, (), random.Random()), transport, FaultReporter(), Metrics())
+
+    @property
+    def stats(self) -> dict[str, dict[str, str]]:
+        """The statistics that peers have sent to `check_all`, by a phrase that names the peer. Each peer counts once,
+        however many addresses it has. Those of releases before 0.9.0 are empty."""
+        found = {}
+        for address, text in sorted(self._answers.values()):
+            stats = dict(line.partition("=")[::2] for line in text.decode(errors="replace").splitlines())
+            found[f"the peer {stats['name']} at {address}" if stats.get("name") else f"the peer {address}"] = stats
+        return found
 
     def contact(self, address: Address, padding_bytes: int = 0) -> Reply:
         """Sends a peer a message that has only node metadata and padding, and returns the reply.
@@ -216,6 +244,7 @@ class PeerCheck:
             return wrong(subject, self.explain(address, fault))
         if reply.message.sender.node_id == local_node_id:
             return ok(subject, "the node that runs here")
+        self._answers[reply.message.sender.node_id] = address, reply.message.stats
         if self._loses_large_messages(address):
             return wrong(subject, SMALL_MESSAGES_ONLY)
         return check_reply(subject, reply, self._settings)
@@ -250,7 +279,7 @@ class PeerCheck:
         if isinstance(fault, UnexpectedAnswer):
             return f"{fault}: check that this is a node's PEER_PORT, and allow it in the policy of your mesh or proxy"
         if isinstance(fault, NobodyListens):
-            return f"{fault}: check that the node runs, and that no proxy denies the connection"
+            return f"{fault}: check that this is the PEER_PORT of a running node, and that no proxy denies it"
         if isinstance(fault, PeerTimedOut) and ask_readiness(self._settings, address) is not Readiness.UNKNOWN:
             return SMALL_MESSAGES_ONLY  # even a TLS handshake can be too large
         return f"a program listens there, but {fault}"

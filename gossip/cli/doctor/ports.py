@@ -11,12 +11,11 @@ from functools import partial
 from typing import Any
 
 from gossip.cli.doctor import OK, Finding, ok, warning, wrong
+from gossip.cli.doctor.causes import HERE, check_cpu
 from gossip.cli.doctor.peers import PeerCheck, connection_problem
 from gossip.cli.doctor.reports import (
     check_agreement,
-    check_atomic_commands,
     check_readiness,
-    check_refusals,
     check_releases,
     check_store,
 )
@@ -64,6 +63,8 @@ class PortCheck:
         """The ID of the node that listens on the peer port, if one does."""
         self.stats: dict[str, str] = {}
         """The statistics of the node that listens on the client port; empty if the doctor got none."""
+        self.peer_count: int | None = None
+        """The number of running peers of the node on the client port; None unless that node is ready."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
         self._serves_peers = False
@@ -126,12 +127,13 @@ class PortCheck:
                 yield ok(subject, f"a node runs here, at {url}")
                 stats, peers = reports
                 self.stats = stats
+                if not stats.get("notReadyBecause"):
+                    self.peer_count = sum(not peer["leaving"] for peer in peers["peers"])
                 yield from check_readiness(stats)
                 yield from check_store(stats)
                 yield check_agreement(peers)
                 yield from check_releases(peers)
-                yield from check_refusals(stats)
-                yield from check_atomic_commands(stats)
+                yield from check_cpu(HERE, stats)
                 yield from check_growth(stats, url, self._token())
                 return
         yield self._try_port("CLIENT_PORT", fallback)

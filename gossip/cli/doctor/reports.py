@@ -16,13 +16,14 @@ _NAMED_PEERS = 5
 """The most peers that one line of the doctor's report names."""
 
 _ATOMIC_FAILURES = {
-    "busy": "other commands held their keys for too long: look for a hot key, a slow script or a paused pod",
-    "no_majority": "the node could not reach a majority of the pods: check the peers and the network",
-    "unconfirmed": "too few peers acked the write in time: check the peers, their CPU limits and the network",
+    "busy": "other commands held their keys for too long: look for a hot key or a slow script, and check {suspects}",
+    "no_majority": "the node could not reach a majority of the pods: check {suspects}",
+    "unconfirmed": "too few peers acked the write in time: check {suspects}",
     "entry_refused": "the node could not store a peer's newer value: compare the pods' clocks and MAX_STORE_BYTES",
     "too_many_keys": "their keys were too many or too long for one reservation: name fewer keys in each command",
 }
-"""The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`."""
+"""The cause and the advice for each label in the statistics `failedAtomicCommands` and `atomicFallbacks`.
+`{suspects}` stands for what may have made the peers slow."""
 
 
 def check_store(stats: Mapping[str, str]) -> Iterator[Finding]:
@@ -55,10 +56,11 @@ def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
         yield warning("readiness", f"the node here may have started without the whole map: {reason}; {advice}")
 
 
-def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
+def check_refusals(stats: Mapping[str, str], suspects: str) -> Iterator[Finding]:
     """Yields warnings if a node's statistics show rejected commands, writes with too few acks, or unknown senders.
 
-    Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics.
+    Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics. `suspects` says
+    what to check if acks were missing.
     """
     if refused := stats.get("refusedCommands"):
         counts = (item.rpartition(":") for item in refused.split(","))
@@ -73,7 +75,7 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
         yield warning(
             "acks",
             f"the node here has answered {writes} with too few acks since it started, so other pods may have returned "
-            "old values: if the number grows while no pod starts or stops, check the peers and the network",
+            f"old values: if the number grows while no pod starts or stops, check {suspects}",
         )
     if (strangers := stats.get("nStrangerReqs", "0")) != "0":
         yield warning(
@@ -83,26 +85,29 @@ def check_refusals(stats: Mapping[str, str]) -> Iterator[Finding]:
         )
 
 
-def check_atomic_commands(stats: Mapping[str, str]) -> Iterator[Finding]:
-    """Yields a warning for each way in which the running node's atomic commands have failed or fallen back."""
-    for count, cause in _counts_and_causes(stats.get("failedAtomicCommands", "")):
+def check_atomic_commands(stats: Mapping[str, str], suspects: str) -> Iterator[Finding]:
+    """Yields a warning for each way in which the running node's atomic commands have failed or fallen back.
+
+    `suspects` says what to check if peers were too slow.
+    """
+    for count, cause in _counts_and_causes(stats.get("failedAtomicCommands", ""), suspects):
         yield warning(
             "atomic",
             f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
             f"{cause}",
         )
-    for count, cause in _counts_and_causes(stats.get("atomicFallbacks", "")):
+    for count, cause in _counts_and_causes(stats.get("atomicFallbacks", ""), suspects):
         yield warning(
             "atomic",
             f"{count} commands such as INCR or DEL were not atomic since the node here started, because {cause}",
         )
 
 
-def _counts_and_causes(stat: str) -> Iterator[tuple[str, str]]:
+def _counts_and_causes(stat: str, suspects: str) -> Iterator[tuple[str, str]]:
     """Yields the count and the cause in words for each item of a `label:count,...` field of `/stats`."""
     for item in filter(None, stat.split(",")):
         label, _, count = item.partition(":")
-        yield count, _ATOMIC_FAILURES.get(label, label)
+        yield count, _ATOMIC_FAILURES.get(label, label).replace("{suspects}", suspects)
 
 
 def check_releases(report: dict[str, Any]) -> Iterator[Finding]:

@@ -9,17 +9,19 @@ import json
 import logging
 import os
 import platform
-import socket
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from gossip.cli import DONE, NEGATIVE, write_line
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
-from gossip.cli.doctor.peers import NameLookup, PeerCheck
+from gossip.cli.doctor.causes import check_cpu, check_wait_numbers, compare_settings, is_throttled, shared_values_in
+from gossip.cli.doctor.peers import NameLookup, PeerCheck, bind_problem, is_own_host
 from gossip.cli.doctor.ports import PortCheck
+from gossip.cli.doctor.reports import check_atomic_commands, check_refusals
 from gossip.config.setting_warnings import find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, Settings, load_settings
+from gossip.config.shared_settings import shared_values
 from gossip.container.memory_limit import MemoryLimit
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds import read_seeds
@@ -87,16 +89,39 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
     else:
         yield from _own_warnings(settings, ignored_input)
         yield from (warning("certificate", expiry.warning) for expiry in peers.credentials.expiries())
-    if ports.has_other_settings:
-        return  # further findings about the doctor's own settings would contradict the running node
-    yield from check_scripts(settings)
+    if not ports.has_other_settings:  # otherwise, findings about the doctor's settings would contradict the node
+        yield from check_scripts(settings)
+        yield from _check_peers(settings, peers, ports.node_id)
+    yield from _check_causes(settings, ports, peers.stats)
+
+
+def _check_peers(settings: Settings, peers: PeerCheck, local_node_id: int | None) -> Iterator[Finding]:
     names = NameLookup(settings)
     yield from names.check()
     yield from check_waits(settings, names.addresses)
     others = [address for address in names.addresses if not _is_own(address, settings)]
-    yield from peers.check_all(others, ports.node_id)
+    yield from peers.check_all(others, local_node_id)
     if names.addresses and not others:
         yield ok("peers", "no other nodes found yet")
+
+
+def _check_causes(settings: Settings, ports: PortCheck, peers: Mapping[str, Mapping[str, str]]) -> Iterator[Finding]:
+    """Yields the findings about shared settings and the CPU limits of `peers`, whose statistics are given. Then yields
+    the local node's failed commands, which are blamed on the network only if none of these explains them."""
+    own = shared_values_in(ports.stats) if ports.stats else shared_values(settings)
+    for peer, stats in peers.items():
+        yield from compare_settings(own, peer, shared_values_in(stats))
+        yield from check_cpu(peer, stats)
+    # Without a ready node, the count is that of the peers that have answered. None may have started yet.
+    peer_count = (len(peers) or None) if ports.peer_count is None else ports.peer_count
+    waits = [] if peer_count is None else [*check_wait_numbers(own, peer_count)]
+    yield from waits
+    suspects = [finding.subject for finding in waits]
+    if any(map(is_throttled, (ports.stats, *peers.values()))):
+        suspects.append("the CPU limit")
+    advice = " and ".join(suspects) or "the peers and the network"
+    yield from check_refusals(ports.stats, advice)
+    yield from check_atomic_commands(ports.stats, advice)
 
 
 def _own_warnings(settings: Settings, ignored_input: IgnoredInput) -> Iterator[Finding]:
@@ -109,7 +134,7 @@ def _own_warnings(settings: Settings, ignored_input: IgnoredInput) -> Iterator[F
 
 def _is_own(address: Address, settings: Settings) -> bool:
     """Returns whether `address` is the peer address of the local node, rather than of another node."""
-    is_local = address.host == settings.my_pod_ip or ipaddress.ip_address(address.host).is_loopback
+    is_local = is_own_host(address.host, settings.my_pod_ip) or ipaddress.ip_address(address.host).is_loopback
     return is_local and address.port == settings.default_peer_port
 
 
@@ -165,13 +190,10 @@ def check_own_address(settings: Settings) -> Finding:
     subject, address = "own address", settings.my_pod_ip
     if not address:
         return ok(subject, "MY_POD_IP is not set; the node learns its address when it first calls itself")
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))
-    except OSError as error:
+    if problem := bind_problem(address):
         return wrong(
             subject,
-            f"MY_POD_IP={address} is not an address of this machine ({error.strerror}): set it from status.podIP, or "
+            f"MY_POD_IP={address} is not an address of this machine ({problem}): set it from status.podIP, or "
             "leave it out",
         )
     return ok(subject, f"{address} is an address of this machine (MY_POD_IP)")

@@ -15,7 +15,7 @@ from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from typing import NamedTuple
 
-from gossip.frontends.connection.cross_protocol import is_request_line
+from gossip.frontends.connection.cross_protocol import USE_OTHER_PORT, is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
 from gossip.frontends.memcached.arguments import BAD_FORMAT, MAX_KEY_BYTES, Command, CommandError
 from gossip.frontends.memcached.commands import COMMANDS, CommandSpec
@@ -162,7 +162,7 @@ _GET_LINE, _SET_LINE = Line([b"get"], COMMANDS[b"get"]), Line([b"set"], COMMANDS
 
 _BINARY_MAGIC, _TLS_HANDSHAKE = 0x80, 0x16
 """The first byte that a client of memcached's binary protocol sends, and the first byte that a TLS client sends."""
-_NOT_FOR_HTTP = "a client was disconnected, because MEMCACHED_PORT is not for HTTP or TLS; use CLIENT_PORT"
+_NOT_FOR_HTTP = f"a client was disconnected, because MEMCACHED_PORT is not for HTTP or TLS; {USE_OTHER_PORT}"
 
 
 def match_set(buffer: bytes, position: int, max_value_bytes: int) -> tuple[bytes, bytes, int, int, int] | None:

@@ -60,7 +60,7 @@ _SECTION = struct.Struct(">BI")
 # requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
-_TAG_HOST, _TAG_ATOMIC, _TAG_PADDING = 12, 13, 255
+_TAG_HOST, _TAG_ATOMIC, _TAG_STATS, _TAG_PADDING = 12, 13, 14, 255
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -83,6 +83,8 @@ _HOST = struct.Struct(">16s")  # IPv6 address
 _ITEM_BYTES = {_TAG_CHILD_HASHES: _CHILD_HASHES.size, _TAG_NEWCOMERS: _NEWCOMER.size}
 """Bytes per record by section tag, for message sections of fixed-size records, whose count follows from the length."""
 _MAX_NAME_BYTES = 1000
+_MAX_STATS_BYTES = 4096
+"""Bytes of a section of statistics that are read. The rest is skipped."""
 
 # Bytes that each kind of record takes in a message, without its variable-length key, value and attributes.
 CHILD_HASHES_BYTES = _CHILD_HASHES.size
@@ -182,6 +184,8 @@ def encode_chunks(message: Message) -> list[bytes]:
     if message.newcomers:
         newcomers = [_NEWCOMER.pack(node_id, _pack_ip(host)) for node_id, host in message.newcomers]
         chunks += _section(_TAG_NEWCOMERS, newcomers)
+    if message.stats:
+        chunks += _section(_TAG_STATS, [message.stats])
     if message.relay_to:
         chunks.append(_relay_section(message.relay_to))
     return chunks
@@ -408,6 +412,8 @@ def _decode(data: bytes) -> Message:
                 if subtree >= FIRST_LEAF:
                     raise MalformedMessage(f"subtree {subtree} has no children")
                 message.child_hashes[subtree] = tuple(fingerprints)
+        elif tag == _TAG_STATS:
+            message.stats = data[start : min(end, start + _MAX_STATS_BYTES)]
         elif tag == _TAG_NEWCOMERS:
             for node, ip in _NEWCOMER.iter_unpack(data[start:end]):
                 message.newcomers.append(Newcomer(node, _unpack_ip(ip)))

@@ -353,6 +353,8 @@ class Message:
     """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
     atomic: bytes = b""
     """In a push: a request of an atomic command. In its ack: the vote on it. `gossip.atomic.messages` encodes both."""
+    stats: bytes = b""
+    """In the answer to a message that `only_asks_id`: some lines of the sender's `/stats`, for the doctor."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
     """The cached wire encoding, for a message that is sent more than once; otherwise empty. See
     `gossip.sync.wire.codec.cache_encodings`."""

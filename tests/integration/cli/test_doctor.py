@@ -14,10 +14,12 @@ import requests
 
 from tests.support.authority import Authority
 from tests.support.clock import SteppedClock
+from tests.support.cluster import cluster, peers_flag
 from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process
 from tests.support.fakes import TinyServer, answering
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
+from tests.support.resp import connected
 
 
 @pytest.fixture(scope="module")
@@ -59,6 +61,30 @@ def test_healthy_cluster_has_only_ok_findings(pair: list[RunningNode]) -> None:
     (line,) = report.about(f"peer 127.0.0.1:{other.peer_port}")
     timing = r"it answers in [\d.]+ ms, and its clock differs by [\d.]+ ms"
     assert re.fullmatch(rf"ok .*: a node of this cluster; {timing}", line)
+
+
+@pytest.mark.parametrize("security", ["secret", pytest.param("TLS", marks=pytest.mark.release)])
+def test_doctor_names_the_peer_with_other_settings_and_a_wait_for_too_many(security: str, tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    authority.issue()
+    credentials = secret(tmp_path) if security == "secret" else [*authority.flags(), "--health-port=0"]
+    usual = [*credentials, "--redis-port=0", "--redis-wait=3"]
+    worker = [*credentials, "--max-store-bytes=1Mi", "--my-pod-name=worker"]
+    with cluster([usual, [*usual, "--max-store-bytes=65536Ki"], worker]) as nodes:
+        with connected(nodes[0].redis_port) as client:
+            client.ask("SET", "a", 1)
+        # The doctor gets none of the shared settings: those of the running node count.
+        report = doctor(*flags_of(nodes[0]), *credentials, peers_flag([node.peer_port for node in nodes]))
+    assert report.about("settings")[1:] == [
+        f"warning settings: the peer worker at 127.0.0.1:{nodes[2].peer_port} has MAX_STORE_BYTES=1Mi, and this node "
+        "64Mi: the node with the lower limit evicts values in all pods, or lacks some; give all nodes the same value"
+    ]
+    assert report.about("REDIS_WAIT") == [
+        "warning REDIS_WAIT: each write waits for 3 peers, but this node has 2, so it waits until the timeout: set "
+        "REDIS_WAIT=all, or a number below the number of pods"
+    ]
+    assert report.about("acks")[0].endswith("while no pod starts or stops, check REDIS_WAIT")
+    assert report.status == 0
 
 
 def test_nodes_do_not_take_the_doctor_for_a_peer(pair: list[RunningNode]) -> None:

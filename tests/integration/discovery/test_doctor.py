@@ -5,6 +5,7 @@ import re
 import dns.name
 import dns.rcode
 import dns.resolver
+import pytest
 
 from gossip.cli.doctor.peers import NameLookup
 from gossip.config import settings
@@ -81,6 +82,12 @@ def test_failure_of_one_record_type_is_a_warning(server: Dnsmasq, short_lookups:
         "warning name gossip.far.example: 1 A and 0 AAAA (10.0.0.1), in 1 ms, but some lookups failed ("
     )
     assert addresses == ["10.0.0.1:46747"]
+
+
+@pytest.mark.parametrize(("listed", "warnings"), [("127.0.0.1", 0), ("203.0.113.77", 1)])
+def test_service_may_list_a_dual_stack_pod_in_its_other_family(server: Dnsmasq, listed: str, warnings: int) -> None:
+    server.run(hosts=[f"{listed} gossip.test"])
+    assert len(report(server.resolver, MY_POD_IP="fd00::1")[0][2:]) == warnings
 
 
 def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:

@@ -4,10 +4,12 @@ from typing import Any
 import pytest
 
 from gossip.cli.doctor import warning, wrong
+from gossip.cli.doctor.causes import check_wait_numbers, compare_settings, shared_values_in
 from gossip.cli.doctor.peers import check_reply
 from gossip.cli.doctor.reports import check_agreement, check_refusals, check_releases, check_store
 from gossip.cli.doctor.run import check_scripts, check_waits
 from gossip.config.settings import load_settings
+from gossip.config.shared_settings import shared_values
 from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
@@ -148,6 +150,32 @@ def test_doctor_says_whether_the_redis_port_runs_scripts(environ, has_lupa, star
     assert [*check_scripts(load_settings({}, environ))] == []
 
 
+def test_peer_is_told_only_the_shared_settings() -> None:
+    environ = {"MEMCACHED_PORT": "11211", "MEMCACHED_WAIT": "02", "TOMBSTONE_TTL": "8760h", "PEER_SECRET_FILE": "/s"}
+    assert shared_values(load_settings({}, environ)) == {
+        "MAX_STORE_BYTES": "64Mi",
+        "EVICTION_POLICY": "volatile-lru",
+        "TOMBSTONE_TTL": "31536000",
+        "ATOMIC_COUNTERS": "on",
+        "MEMCACHED_WAIT": "2",
+    }
+
+
+def test_only_settings_that_both_nodes_tell_are_compared() -> None:
+    own = {"TOMBSTONE_TTL": "86400", "REDIS_WAIT": "all", "ATOMIC_COUNTERS": "on"}
+    theirs = shared_values_in({"sharedSettings": "TOMBSTONE_TTL:60,ATOMIC_COUNTERS:on,MEMCACHED_WAIT:0,NEW:1,:,junk"})
+    assert [text for _, _, text in compare_settings(own, "the peer a", theirs)] == [
+        "the peer a has TOMBSTONE_TTL=60, and this node 86400: the nodes may never get in sync; give all nodes the "
+        "same value"
+    ]
+
+
+@pytest.mark.parametrize(("peers", "subjects"), [(0, ["REDIS_WAIT", "MEMCACHED_WAIT"]), (1, ["REDIS_WAIT"]), (2, [])])
+def test_wait_for_more_peers_than_there_are_is_a_warning(peers: int, subjects: list[str]) -> None:
+    assert [each.subject for each in check_wait_numbers({"REDIS_WAIT": "2", "MEMCACHED_WAIT": "1"}, peers)] == subjects
+    assert [*check_wait_numbers({"REDIS_WAIT": "majority", "MEMCACHED_WAIT": "0"}, peers)] == []
+
+
 def test_finding_is_one_printable_line() -> None:
     assert str(warning("names", "one\ntwo")) == "warning  names: one two"
     assert str(wrong("peer", "\x1b[2J\x07")) == "wrong    peer: ?[2J?"
@@ -214,7 +242,7 @@ def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> 
 
 
 def test_node_of_an_earlier_release_reports_no_refusals() -> None:
-    assert [*check_refusals({"bytes": "0", "entries": "0"})] == []
+    assert [*check_refusals({"bytes": "0", "entries": "0"}, "the peers")] == []
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,27 @@ def test_guessed_name_is_reported_without_its_value(variable, setting):
     assert warnings(**environ) == [f"the environment variable {variable} is ignored; did you mean {setting}?"]
 
 
+@pytest.mark.parametrize(
+    ("environ", "warning"),
+    [
+        ({"CLIENT_HOSTS": "0.0.0.0"},
+         "CLIENT_HOSTS=0.0.0.0 has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"),
+        ({"CLIENT_HOSTS": "shop,[::]"},
+         "CLIENT_HOSTS=:: has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"),
+        ({"CLIENT_HOSTS": "shop,127.0.0.1"}, None),
+        ({"PEERS": "a:6379,b:6379"}, "PEERS has the port 6379, which is for Redis clients: list each node's PEER_PORT"),
+        ({"PEERS": "a:7000", "MEMCACHED_PORT": "7000"},
+         "PEERS has the port 7000, which is for memcached clients: list each node's PEER_PORT"),
+        ({"PEERS": "a", "PEER_PORT": "6379"}, None),
+        ({"CLUSTER_NAME": "$(NAMESPACE)/$(SERVICE)"}, "CLUSTER_NAME contains an unexpanded $(NAMESPACE): define that "
+         "variable earlier in env; a new CLUSTER_NAME starts with an empty map"),
+        ({"MY_POD_NAME": "$(POD)"}, "MY_POD_NAME contains an unexpanded $(POD): define that variable earlier in env"),
+    ],
+)  # fmt: skip
+def test_value_that_was_meant_otherwise_is_reported(environ, warning):
+    assert warnings(**environ, PEER_HOST="localhost") == ([warning] if warning else [])
+
+
 def test_interval_that_looks_like_milliseconds_is_reported():
     warning = "GOSSIP_INTERVAL is 500 seconds; for milliseconds, write 500ms"
     assert warnings(GOSSIP_INTERVAL="500", PEER_HOST="localhost") == [warning]

@@ -1,7 +1,5 @@
 """A node reads its container's memory limit, and says when it is too low or near."""
 
-from pathlib import Path
-
 import pytest
 
 from gossip.config.settings import load_settings
@@ -18,21 +16,6 @@ TOO_LOW = (
     "the memory limit of 128Mi can't hold a full map of 64Mi, so all pods may be killed: raise the limit to 448Mi, or "
     "set MAX_STORE_BYTES=10Mi on all pods"
 )
-
-
-@pytest.fixture
-def set_cgroups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """A function that gives the process its cgroups, and their files."""
-    monkeypatch.setattr(memory_limit, "OWN_CGROUPS_FILE", str(tmp_path / "own"))
-    monkeypatch.setattr(memory_limit, "CGROUP_ROOT", str(tmp_path))
-
-    def write(files: dict[str, object], own: str = "0::/\n") -> None:
-        for name, content in {**files, "own": own.rstrip()}.items():
-            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-            (tmp_path / "new").write_text(f"{content}\n")
-            (tmp_path / "new").replace(tmp_path / name)
-
-    return write
 
 
 def limit_with(**environ: str) -> MemoryLimit:

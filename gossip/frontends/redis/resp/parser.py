@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import NamedTuple
 
-from gossip.frontends.connection.cross_protocol import is_request_line
+from gossip.frontends.connection.cross_protocol import USE_OTHER_PORT, is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Reading
 from gossip.frontends.redis.resp.inline import split_inline
 from gossip.frontends.redis.resp.replies import bulk_header
@@ -135,14 +135,15 @@ class RedisParser(Parser[Request]):
         """Parses one command, a RESP array or an inline command. An empty line or array gives an empty list."""
         if self._buffer[self._position] == _TLS_HANDSHAKE:
             raise ForeignProtocol(
-                "a client was disconnected, because REDIS_PORT has no TLS; use redis://, not rediss://"
+                "a client was disconnected, because REDIS_PORT has no TLS; use redis://, not rediss://, or in PEERS, "
+                "use PEER_PORT"
             )
         line = yield from self._read_short_line()
         if line.startswith(b"*"):
             return (yield from self._read_array(_length(line, b"*", MAX_ARGS)))
         if is_request_line(line):
             raise ForeignProtocol(
-                "a client was disconnected, because REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT"
+                f"a client was disconnected, because REDIS_PORT is not for HTTP or TLS; {USE_OTHER_PORT}"
             )
         args = split_inline(line)
         too_long = {index: len(arg) for index, arg in enumerate(args) if len(arg) > self._max_value_bytes}
