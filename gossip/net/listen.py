@@ -1,7 +1,10 @@
 """Binds one port number on several local addresses, with one server per address."""
 
 import errno
+import socket
+import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -20,6 +23,17 @@ MakeServer = Callable[..., S]
 """Makes a server, given a host, a port and the keyword argument `memory_budgets`. Raises OSError."""
 
 _NO_SUCH_ADDRESS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+
+_BIND_REFUSES_OVERLAP = sys.platform == "linux"
+"""Whether `bind` fails if another server has the port at an overlapping address, such as 0.0.0.0 for 127.0.0.1. macOS
+and Windows let both listen, and give the connections to the more specific address. Without SO_REUSEADDR, macOS would
+refuse, but also for a while after each stop of a node."""
+
+_LOOPBACKS = {ALL_INTERFACES: ("127.0.0.1", "::1"), "0.0.0.0": ("127.0.0.1",)}  # noqa: S104
+"""The addresses at which to look for another server, for each wildcard address."""
+
+_PROBE_SECONDS = 0.05
+"""Time limit for a connection to this machine. The kernel accepts one at once, but Windows takes 2 s to refuse."""
 
 
 def open_servers(
@@ -73,8 +87,27 @@ def _open_all(
 
 def _open(host: str, port: int, make: Callable[[str, int], S]) -> S:
     try:
-        return make(host, port)
+        return _open_unless_served(host, port, make)
     except OSError as error:
         if host == ALL_INTERFACES and error.errno in _NO_SUCH_ADDRESS:  # a machine without IPv6
-            return make("0.0.0.0", port)  # noqa: S104
+            return _open_unless_served("0.0.0.0", port, make)  # noqa: S104
         raise
+
+
+def _open_unless_served(host: str, port: int, make: Callable[[str, int], S]) -> S:
+    is_served = not _BIND_REFUSES_OVERLAP and port != 0 and _is_served(host, port)
+    # Bind in any case, so that other errors come first, as on Linux: a forbidden port leads to the fallback.
+    server = make(host, port)
+    if is_served:
+        server.server_close()
+        raise OSError(errno.EADDRINUSE, "Address already in use")
+    return server
+
+
+def _is_served(host: str, port: int) -> bool:
+    """Returns whether a server accepts connections at this address, or for a wildcard address, on loopback."""
+    for address in _LOOPBACKS.get(host, (host,)):
+        # With this source address, no connection is tried if the address belongs to another machine.
+        with suppress(OSError), socket.create_connection((address, port), _PROBE_SECONDS, (address, 0)):
+            return True
+    return False
