@@ -9,6 +9,7 @@ from typing import Any, SupportsIndex, TypeVar
 from .background import Callback, EventStream, KeptKey, MirroredKeys
 from .client import is_idle, run
 from .connections import Connections
+from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
 from .results import Event, Message, parse_message
@@ -178,12 +179,20 @@ class AsyncClient(Operations):
     Tasks, event loops and forked processes may share it.
     """
 
-    def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
+    def __init__(
+        self,
+        url: str | None = None,
+        timeout: float | None = None,
+        token: str | None = None,
+        *,
+        on_warning: OnWarning | None = None,
+    ) -> None:
         """Creates a client of the node at `url`, by default at GOSSIPCAR_URL or on localhost, without connecting.
 
-        `timeout` is in seconds per request. `token` is the bearer token, if the node requires one.
+        `timeout` is in seconds per request. `token` is the bearer token, if the node requires one. `on_warning(text)`
+        gets each of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        super().__init__(Connections(_connect, asyncio.sleep, _Slots, url, timeout, token, PerLoop))
+        super().__init__(Connections(_connect, asyncio.sleep, _Slots, url, timeout, token, PerLoop, on_warning))
 
     async def __aenter__(self) -> "AsyncClient":
         return self

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any
 from weakref import WeakSet
 
-from .connections import Connection, Connections, HttpRequest
+from .connections import Connection, Connections, HttpRequest, parsing_response
 from .operations import Operations
 from .processes import PerProcess
 from .results import ConditionFailed, Entry, Event, GossipcarError, NotReachable, RequestRefused
@@ -125,7 +125,7 @@ class EventStream:
             headers["Last-Event-ID"] = self._last_id
         request = HttpRequest("GET", self._target, None, headers)
         connection, chunks = await self.connections.open_stream(request)
-        events = self._parse(chunks)
+        events = self._parse(chunks, connection.url)
         self._link.set((connection, events))
         # Read the server-sent events comment that opens a node's stream: it may carry an event ID, from which a
         # reconnect or a forked child can resume even before the first event.
@@ -133,24 +133,25 @@ class EventStream:
             with suppress(OSError, StopAsyncIteration):
                 self._buffered_event = await connection.stream.within(self.connections.timeout, events.__anext__())
 
-    async def _parse(self, chunks: AsyncIterator[bytes]) -> AsyncIterator[Event | None]:
+    async def _parse(self, chunks: AsyncIterator[bytes], url: str) -> AsyncIterator[Event | None]:
         """Parses chunks of a response body as server-sent events (HTML, section 9.2).
 
-        Yields each event, and None for a comment.
+        Yields each event, and None for a comment. Raises NotReachable if the server at `url` is not a node.
         """
         fields: dict[str, str] = {}
         rest = b""
         async for chunk in chunks:
             *lines, rest = (rest + chunk).split(b"\n")
             for line in lines:
-                name, colon, value = line.decode().rstrip("\r").partition(":")
+                name, colon, value = line.decode(errors="replace").rstrip("\r").partition(":")
                 if name or colon:
                     fields[name] = value.removeprefix(" ")
                     continue
                 # An empty line completes a server-sent event, so only now may a reconnect resume after its ID.
                 self._last_id = fields.get("id", self._last_id)
-                data = fields.get("data")
-                yield None if data is None else Event(fields.get("event", ""), self._last_id or "", json.loads(data))
+                with parsing_response(url):
+                    data = dict(json.loads(fields["data"])) if "data" in fields else None
+                yield None if data is None else Event(fields.get("event", ""), self._last_id or "", data)
                 fields = {}
 
     async def _reconnect(self) -> None:

@@ -15,6 +15,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from .background import Callback, EventStream, KeptKey, MirroredKeys
 from .connections import Connections
+from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
 from .results import Event, Message, parse_message
@@ -83,13 +84,21 @@ class Client(Closing):
     b'hello'
     """
 
-    def __init__(self, url: str | None = None, timeout: float | None = None, token: str | None = None) -> None:
+    def __init__(
+        self,
+        url: str | None = None,
+        timeout: float | None = None,
+        token: str | None = None,
+        *,
+        on_warning: OnWarning | None = None,
+    ) -> None:
         """Creates a client, which connects on its first request. Raises ValueError for an invalid argument.
 
         `url` defaults to the environment variable GOSSIPCAR_URL, and without it to the node on localhost. `timeout` is
-        in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`.
+        in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each
+        of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        self._connections = Connections(_connect, _sleep, _Slots, url, timeout, token)
+        self._connections = Connections(_connect, _sleep, _Slots, url, timeout, token, on_warning=on_warning)
         self._operations = Operations(self._connections)
 
     def close(self) -> None:
@@ -301,7 +310,7 @@ class BlockingStream:
     def send(self, data: bytes) -> None:
         self._socket.settimeout(self._timeout)
         # The node may reject a large request and close early. Ignore the send error: the response gives the reason.
-        with suppress(BrokenPipeError, ConnectionResetError):
+        with suppress(ConnectionError):
             self._socket.sendall(data)
 
     async def responds(self, seconds: float) -> bool:

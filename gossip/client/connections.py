@@ -19,11 +19,13 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import urlsplit
 
+from .node_warnings import OnWarning, log_once, parse_warnings
 from .pool import Pool, Slots
 from .processes import PerProcess
 from .results import GossipcarError, NotConfirmed, NotReachable, RequestRefused, refusal
@@ -54,10 +56,26 @@ _SIZE = re.compile(rb"[0-9A-Fa-f]{1,15}\b")
 _KEY_ABSENT = "none of the keys asked for is in the map"
 """The body of a node's 404 response for absent keys. Any other 404 means a wrong URL, such as the peer port."""
 
-NOT_A_NODE = "another program answers at this address; use the address that the node prints when it starts"
+_USE_NODE_ADDRESS = "use the address that the node prints when it starts"
 
 _TOKEN_WANTED = "this node wants a token"  # noqa: S105
 """The beginning of the body of a node's 401 response, by which the client recognizes a node that requires a token."""
+
+
+def _not_a_node(url: str) -> NotReachable:
+    return NotReachable(f"another program answers at this address; {_USE_NODE_ADDRESS}, not {url}")
+
+
+@contextmanager
+def parsing_response(url: str) -> Iterator[None]:
+    """Raises NotReachable if the `with` block fails on a response from `url` that lacks the form of a node's.
+
+    The block must do nothing but parse, or a bug would be blamed on the server.
+    """
+    try:
+        yield
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        raise _not_a_node(url) from error
 
 
 class HttpRequest(NamedTuple):
@@ -81,12 +99,17 @@ class HttpResponse(NamedTuple):
     headers: dict[str, str]
     """The response's header values, by lower-case header name."""
     body: bytes
+    url: str
+    """The URL of the server that has responded, without a path."""
 
     @property
     def confirmed(self) -> int | None:
         """Number of peers that acked the write (Gossip-Confirmed header); None if the request did not wait for acks."""
         text = self.headers.get("gossip-confirmed")
-        return int(text) if text else None
+        if not text:
+            return None
+        with parsing_response(self.url):
+            return int(text)
 
     @property
     def found(self) -> bool:
@@ -101,17 +124,22 @@ class HttpResponse(NamedTuple):
         try:
             return self.headers[name.lower()]
         except KeyError:
-            raise NotReachable(NOT_A_NODE) from None
+            raise _not_a_node(self.url) from None
 
-    def json(self) -> Any:
-        """Returns the body, parsed as JSON.
+    def json(self, convert: Callable[[Any], T]) -> T:
+        """Parses the body as JSON, and returns what `convert` makes of it.
 
-        If it is not JSON, raises NotReachable, because the server is not a node.
+        If either fails, raises NotReachable, because the server is not a node.
         """
-        try:
-            return json.loads(self.body)
-        except ValueError:
-            raise NotReachable(NOT_A_NODE) from None
+        with parsing_response(self.url):
+            return convert(json.loads(self.body))
+
+    def to_refusal(self) -> RequestRefused:
+        """Returns the exception for a response with an error status."""
+        if self.headers.get("content-type", "").startswith("text/html"):  # a node's errors are plain text
+            sentence = f"{self.url} answers with a web page and status {self.status}; {_USE_NODE_ADDRESS}"
+            return refusal(self.status, sentence.encode())
+        return refusal(self.status, self.body)
 
     def check(self, needs_acks: bool = True) -> HttpResponse:
         """Returns this response if it is a success, a 404 for absent keys, or a 429 from a rate limit.
@@ -124,7 +152,7 @@ class HttpResponse(NamedTuple):
         # A 429 with a RateLimit header is a normal result of the rate limit check `Client.limit`. A 429 without that
         # header comes from a proxy, and is an error.
         if self.status >= 300 and not (self.status == 429 and "ratelimit" in self.headers):
-            refused = refusal(self.status, self.body)
+            refused = self.to_refusal()
             if refused.sentence != _KEY_ABSENT:
                 raise refused
         return self
@@ -165,10 +193,12 @@ Connect = Callable[[str, int, float], Awaitable[Stream]]
 class Connection:
     """An HTTP connection to a node. Its methods raise OSError, also for malformed responses."""
 
-    def __init__(self, stream: Stream, host: str) -> None:
+    def __init__(self, stream: Stream, host: str, on_warning: OnWarning) -> None:
         """Wraps an open TCP stream. `host` is the value of the Host header in each request."""
         self.stream = stream
+        self.url = f"http://{host}"
         self._host = host
+        self._on_warning = on_warning
 
     @property
     def is_open(self) -> bool:
@@ -192,7 +222,10 @@ class Connection:
         self.stream.send("\r\n".join(lines).encode("latin-1") + (request.body or b""))
 
     async def read_head(self) -> tuple[int, dict[str, str]]:
-        """Reads a response's status line and headers. Returns the status code, and the headers by lower-case name."""
+        """Reads a response's status line and headers. Returns the status code, and the headers by lower-case name.
+
+        Reports the node's warnings.
+        """
         line = await self.stream.read_line()
         if not line:
             raise ConnectionResetError("the node closed the connection")
@@ -204,7 +237,11 @@ class Connection:
             name, colon, value = (await self._read_line()).decode("latin-1").partition(":")
             if not colon:
                 return int(status[1]), received
-            received[name.lower()] = value.strip()
+            name, value = name.lower(), value.strip()
+            received[name] = value
+            if name == "warning":
+                for text in parse_warnings(value):
+                    self._on_warning(text)
         raise OSError("the response has too many headers")
 
     async def read_body(self, headers: Mapping[str, str]) -> AsyncIterator[bytes]:
@@ -219,6 +256,8 @@ class Connection:
             while await self._read_line():
                 pass
         elif "content-length" in headers:
+            if not headers["content-length"].isdecimal():
+                raise OSError("the length of the response is not a number")
             yield await self._read(int(headers["content-length"]))
         else:
             while chunk := await self.stream.read_some():
@@ -255,12 +294,14 @@ class Connections:
         timeout: float | None,
         token: str | None = None,
         per_owner: type[PerProcess[Pool[Connection]]] = PerProcess,
+        on_warning: OnWarning | None = None,
     ) -> None:
         """Opens no connection yet. Raises ValueError for an invalid URL, token or timeout.
 
         `connect`, `sleep` and `slots` are the blocking or the asyncio forms, `timeout` is in seconds, and `token` is a
         bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost. `per_owner` is
         the class that keeps pools apart: `PerProcess` for each process, or `PerLoop` for each event loop.
+        `on_warning` gets the node's warnings, which are otherwise logged.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
@@ -268,14 +309,16 @@ class Connections:
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._arguments = connect, sleep, slots, url, timeout, token, per_owner
+        self._arguments = connect, sleep, slots, url, timeout, token, per_owner, on_warning
+        self._on_warning = on_warning or log_once
         self._connect = connect
         self.sleep = sleep
         self._slots = slots
         if url is None:
             url = os.environ.get("GOSSIPCAR_URL") or None
-        self._url = url
         self._address = _parse_url(url) if url is not None else None
+        self._url = f"http://{_join(*self._address)}" if self._address else None
+        """The node's URL with its port, so that errors say which address was tried."""
         self.timeout = HANG_SECONDS if timeout is None else timeout
         self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
@@ -319,7 +362,10 @@ class Connections:
                 status, headers = await connection.stream.within(self.timeout, connection.read_head())
                 chunks = connection.read_body(headers)
                 if status != 200:
-                    raise refusal(status, b"".join([chunk async for chunk in chunks]))
+                    body = b"".join([chunk async for chunk in chunks])
+                    raise HttpResponse(status, headers, body, connection.url).to_refusal()
+                if not headers.get("content-type", "").startswith("text/event-stream"):
+                    raise _not_a_node(connection.url)
             except BaseException:
                 connection.close()
                 raise
@@ -334,7 +380,7 @@ class Connections:
     async def _open(self) -> Connection:
         host, port = self._address or await self._find_node()
         stream = await self._connect(host, port, self.timeout)
-        return Connection(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+        return Connection(stream, _join(host, port), self._on_warning)
 
     async def _find_node(self) -> tuple[str, int]:
         """Returns the (host, port) of the node on localhost, at port 80 or else 8080, and remembers it.
@@ -398,10 +444,14 @@ class Connections:
     async def _read_response(self, connection: Connection) -> HttpResponse:
         status, headers = await connection.read_head()
         chunks = [] if status == 204 else [chunk async for chunk in connection.read_body(headers)]
-        return HttpResponse(status, headers, b"".join(chunks))
+        return HttpResponse(status, headers, b"".join(chunks), connection.url)
 
     def _not_reachable(self, reason: OSError) -> NotReachable:
         return NotReachable(f"no node answers at {self._url}: {reason.strerror or reason}")
+
+
+def _join(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def _parse_url(url: str) -> tuple[str, int]:
@@ -411,7 +461,8 @@ def _parse_url(url: str) -> tuple[str, int]:
     try:
         parts = urlsplit(url if "//" in url else f"//{url}", scheme="http")
         if parts.scheme == "http" and parts.hostname and not parts.path.strip("/") and not parts.query:
-            return parts.hostname, parts.port or 80
+            # Encode the host as connecting would, so that an impossible name, such as `a..b`, fails here.
+            return parts.hostname.encode("idna").decode(), parts.port or 80
     except (TypeError, ValueError):
         pass
     raise ValueError(f"{url!r} is not the URL of a node, such as http://localhost:8080")

@@ -15,7 +15,7 @@ from inspect import isawaitable
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
-from .connections import Connections, HttpRequest, HttpResponse
+from .connections import Connections, HttpRequest, HttpResponse, parsing_response
 from .results import (
     ConditionFailed,
     Entry,
@@ -174,8 +174,7 @@ class Operations:
         items = {_check_key(key): {**value_to_json(value), **options} for key, value in values.items()}
         body, headers = json.dumps(items, ensure_ascii=False).encode(), {"Content-Type": _JSON}
         response = await self._request("POST", "/map", body, headers, wait=wait, timeout=wait_timeout)
-        counts = response.json()
-        return ManyWritten(counts["created"], counts["overwritten"], response.confirmed)
+        return response.json(lambda counts: ManyWritten(counts["created"], counts["overwritten"], response.confirmed))
 
     async def delete(
         self,
@@ -208,7 +207,8 @@ class Operations:
         >>> client.delete_prefix("cart/"), client.delete_prefix("cart/")
         (2, 0)
         """
-        return sum([page["deleted"] async for page in self._pages("DELETE", prefix=prefix, limit=_DELETED_AT_ONCE)])
+        pages = self._pages("DELETE", lambda page: int(page["deleted"]), prefix=prefix, limit=_DELETED_AT_ONCE)
+        return sum([deleted async for deleted in pages])
 
     async def take(self, key: str, *, wait: int | str | None = None, wait_timeout: float | None = None) -> bytes | None:
         """Deletes a key and returns its value, or None if the key is absent. Use it for tokens that are valid once.
@@ -246,7 +246,7 @@ class Operations:
         response = await self._request(
             "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=n, ttl=ttl
         )
-        return int(response.json())
+        return response.json(int)
 
     async def renew(
         self,
@@ -290,10 +290,12 @@ class Operations:
         response = await self._request("POST", "/limit", k=_check_key(key), max=max, per=per, cost=cost)
         headers = {name: response.headers[name.lower()] for name in _LIMIT_HEADERS if name.lower() in response.headers}
         available = re.search(r";a=(\d+)", response.header("RateLimit"))
+        with parsing_response(response.url):
+            retry_after = int(headers.get("Retry-After", 0))
         return RateLimit(
             allowed=response.status == 200,
             available=int(available[1]) if available else 0,
-            retry_after=int(headers.get("Retry-After", 0)),
+            retry_after=retry_after,
             headers=headers,
         )
 
@@ -359,9 +361,10 @@ class Operations:
         if not response.found:
             return None, False
         # Take the current time from the node's Date header, because the expiry time is by the node's clock.
-        now = parsedate_to_datetime(response.header("Date")).timestamp()
-        expiry = response.headers.get("gossip-expiry")
-        return response.body, not expiry or int(expiry) / 1e6 - now > patience
+        with parsing_response(response.url):
+            now = parsedate_to_datetime(response.header("Date")).timestamp()
+            expiry = response.headers.get("gossip-expiry")
+            return response.body, not expiry or int(expiry) / 1e6 - now > patience
 
     async def stats(self) -> dict[str, str]:
         """Returns the node's statistics by name, as `GET /stats` does.
@@ -370,7 +373,8 @@ class Operations:
         True
         """
         response = await self._request("GET", "/stats")
-        return dict(line.split("=", 1) for line in response.body.decode().splitlines())
+        with parsing_response(response.url):
+            return dict(line.split("=", 1) for line in response.body.decode().splitlines())
 
     async def peers(self) -> dict[str, Any]:
         """Returns the node's report on its peers (`GET /peers`), including how many peers have the same data.
@@ -379,7 +383,7 @@ class Operations:
         0
         """
         response = await self._request("GET", "/peers")
-        return dict(response.json())
+        return response.json(dict)
 
     async def usage(self) -> dict[str, Any]:
         """Returns what fills the map (`GET /usage`): its totals, largest key prefixes and largest values.
@@ -390,12 +394,12 @@ class Operations:
         1048576
         """
         response = await self._request("GET", "/usage")
-        return dict(response.json())
+        return response.json(dict)
 
     async def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterates over the keys that start with `prefix`, sorted by their UTF-8 bytes. Fetches them page by page."""
-        async for page in self._pages("GET", prefix=prefix):
-            for key in page["keys"]:
+        async for keys in self._pages("GET", lambda page: list(page["keys"]), prefix=prefix):
+            for key in keys:
                 yield key
 
     async def entries(self, prefix: str = "") -> AsyncIterator[tuple[str, Entry]]:
@@ -406,9 +410,9 @@ class Operations:
         >>> [(key, entry.value) for key, entry in client.entries("user/")]
         [('user/1', b'ann'), ('user/2', b'bob')]
         """
-        async for page in self._pages("GET", prefix=prefix, values=1):
-            for key in page["keys"]:
-                yield key, parse_entry(page["entries"][key])
+        async for entries in self._pages("GET", _entries_of_page, prefix=prefix, values=1):
+            for key, entry in entries:
+                yield key, entry
 
     async def export_records(self, prefix: str = "") -> AsyncIterator[bytes]:
         """Iterates over the keys that start with `prefix`, in pages of records: a line of JSON for each key.
@@ -421,9 +425,10 @@ class Operations:
         [b'{"key": "export/colour", "value": "blue"}\\n']
         """
         after = b""
-        while page := (await self._request("POST", "/export", after, prefix=prefix or None)).body:
-            records = page.splitlines(keepends=True)
-            first_key, last_key = _key_of(records[0]), _key_of(records[-1])
+        while (response := await self._request("POST", "/export", after, prefix=prefix or None)).body:
+            page, records = response.body, response.body.splitlines(keepends=True)
+            with parsing_response(response.url):
+                first_key, last_key = _key_of(records[0]), _key_of(records[-1])
             after = last_key.encode()
             # A node of release 0.6 ignores the prefix. Keys are sorted, so a page's ends show whether it has others.
             if not (first_key.startswith(prefix) and last_key.startswith(prefix)):
@@ -457,7 +462,7 @@ class Operations:
         if skip_existing:
             # A node of release 0.6 would ignore the parameter and overwrite the keys, so ask without records first.
             probe = await self._request("POST", "/import", b"", skip_existing=1)
-            if "skipped" not in probe.json():
+            if "skipped" not in probe.json(dict):
                 raise RequestRefused(501, _CANNOT_SKIP)
             wait = "all" if wait is None else wait
         response = await self._request(
@@ -470,17 +475,19 @@ class Operations:
             line=first_line,
             skip_existing=1 if skip_existing else None,
         )
-        counts = response.json()
-        return Imported(counts["imported"], counts["expired"], response.status != 202, counts.get("skipped", 0))
+        is_acked = response.status != 202
+        return response.json(
+            lambda counts: Imported(counts["imported"], counts["expired"], is_acked, counts.get("skipped", 0))
+        )
 
-    async def _pages(self, method: str, **parameters: Any) -> AsyncIterator[dict[str, Any]]:
-        """Yields each page of a paginated request to `/keys`, as parsed JSON."""
-        page: dict[str, Any] = {"next": None}
+    async def _pages(self, method: str, convert: Callable[[Any], _T], **parameters: Any) -> AsyncIterator[_T]:
+        """Yields what `convert` makes of the JSON of each page of a paginated request to `/keys`."""
+        after = None
         while True:
-            response = await self._request(method, "/keys", **parameters, after=page["next"])
-            page = response.json()
-            yield page
-            if page["next"] is None:
+            response = await self._request(method, "/keys", **parameters, after=after)
+            content, after = response.json(lambda page: (convert(page), page["next"]))
+            yield content
+            if after is None:
                 return
 
     async def _entries(self, keys: Iterable[str]) -> dict[str, Entry]:
@@ -488,7 +495,7 @@ class Operations:
         for batch in _batches(keys):
             response = await self._request("GET", "/map", headers={"Accept": _JSON}, k=batch)
             if response.found:
-                found |= {key: parse_entry(fields) for key, fields in response.json().items()}
+                found |= response.json(lambda entries: {key: parse_entry(fields) for key, fields in entries.items()})
         return found
 
 
@@ -499,6 +506,10 @@ def target(path: str, **parameters: object) -> str:
     """
     query = urlencode({name: _to_query(value) for name, value in _without_none(parameters).items()}, doseq=True)
     return f"{path}?{query}" if query else path
+
+
+def _entries_of_page(page: Mapping[str, Any]) -> list[tuple[str, Entry]]:
+    return [(key, parse_entry(page["entries"][key])) for key in page["keys"]]
 
 
 def _key_of(record: bytes) -> str:

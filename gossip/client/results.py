@@ -49,8 +49,15 @@ class NotConfirmed(GossipcarError):
 
 def refusal(status: int, body: bytes) -> RequestRefused:
     """Returns the exception for an HTTP error response: ConditionFailed for status 412, else RequestRefused."""
-    sentence = body.decode(errors="replace").partition("\n")[0].strip() or HTTPStatus(status).phrase
+    sentence = body.decode(errors="replace").partition("\n")[0].strip() or _phrase(status)
     return ConditionFailed(status, sentence) if status == 412 else RequestRefused(status, sentence)
+
+
+def _phrase(status: int) -> str:
+    try:
+        return HTTPStatus(status).phrase
+    except ValueError:  # proxies have statuses of their own
+        return f"status {status}"
 
 
 class Entry(NamedTuple):

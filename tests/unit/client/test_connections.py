@@ -146,12 +146,38 @@ def test_body_without_a_length(answer: bytes) -> None:
         lambda client: client.renew("a", 1),
         lambda client: client.limit("a", max=1, per=1),
         lambda client: list(client.keys()),
+        lambda client: list(client.entries()),
+        lambda client: client.delete_prefix("a"),
+        lambda client: list(client.export_records()),
+        lambda client: client.import_records(b""),
+        lambda client: client.stats(),
+        lambda client: client.watch(),
     ],
 )
-def test_another_program_at_the_url_is_not_taken_for_a_node(call: Call) -> None:
-    error = pytest.raises(NotReachable, match="another program answers at this address")
-    with scripted_node([response(200, b"<html>")]) as web, Client(web.url) as client, error:
-        call(client)
+@pytest.mark.parametrize("body", [b"<html>", b'{"status": "ok"}', b"\xff"])
+def test_another_program_at_the_url_is_not_taken_for_a_node(call: Call, body: bytes) -> None:
+    with scripted_node([response(200, body)]) as web, Client(web.url) as client:
+        error = pytest.raises(NotReachable, match=f"^another program answers at this address; .*, not {web.url}$")
+        with error:
+            call(client)
+
+
+def test_error_page_of_a_web_server_is_reported_with_the_url() -> None:
+    page = response(404, b"<html>\n", "Content-Type: text/html; charset=utf-8")
+    with scripted_node([page, response(599)]) as web, Client(web.url) as client:
+        with pytest.raises(RequestRefused, match=f"^{web.url} answers with a web page and status 404; use the address"):
+            client.get("a")
+        with pytest.raises(RequestRefused, match=r"^status 599$"):
+            client.get("a")
+
+
+def test_error_names_the_port_that_was_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise ConnectionRefusedError(111, "Connection refused")
+
+    monkeypatch.setattr(socket, "create_connection", refuse)
+    with pytest.raises(NotReachable, match=r"^no node answers at http://localhost:80: Connection refused$"):
+        Client("localhost", 8080).get("a")  # the second argument is the timeout
 
 
 @pytest.mark.parametrize("call", [lambda client: client.publish("news", "1"), lambda client: client.delete("a")])
@@ -173,6 +199,7 @@ def test_line_break_in_a_header_is_refused() -> None:
         b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nhalf\r\n",
         b"HTTP/1.1 200 OK\r\nContent-Le",
+        b"HTTP/1.1 200 OK\r\nContent-Length: many\r\n\r\n",
         b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 101 + b"\r\n",
         b"hello\r\n\r\n",
         b"",
