@@ -16,6 +16,7 @@ from importlib.util import find_spec
 from itertools import combinations
 from typing import Any, NamedTuple
 
+from gossip.config import PATH_NOT_CONTENT
 from gossip.config.pod import pod_ip
 from gossip.parsing.address import ALL_INTERFACES, Address, is_ip, is_reachable, parse_address
 from gossip.parsing.units import format_size, to_bytes, to_integer, to_seconds
@@ -501,6 +502,9 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
         try:
             values[setting.field] = setting.type.parse(text or setting.default)
         except (LookupError, OverflowError, ValueError):
+            if setting.type is _FILE:
+                name = setting.name if flag is None else setting.flag
+                raise SettingError(f"{name} is not allowed: {PATH_NOT_CONTENT}") from None
             line = _first_line(written)
             in_environment = f"{setting.name}={line if line.isprintable() else repr(line)}"
             shown = in_environment if flag is None else f"{setting.flag} {line!r}"
@@ -519,7 +523,7 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
 def _first_line(text: str) -> str:
     """Returns only the first line of an invalid value, for an error message.
 
-    The other lines must stay out of the log, because the value may be a private key that was given instead of its path.
+    The other lines must stay out of the log, because the value may be a whole file of variables, with secrets.
     """
     first, *others = text.splitlines()
     return f"{first} (the first of {len(others) + 1} lines)" if others else first

@@ -22,7 +22,7 @@ from typing import Generic, NamedTuple, NoReturn, TypeVar
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
 from gossip.security.expiry import Expiry, find_expiries
-from gossip.security.secret_files import UnusableFile, read_secrets, read_tokens
+from gossip.security.secret_files import UnusableFile, check_exists, describe_error, read_secrets, read_tokens
 from gossip.security.signing import Signer
 from gossip.security.x509 import Certificate, find_chain, read_certificates
 
@@ -43,16 +43,6 @@ _Value = TypeVar("_Value")
 
 files_log = logging.getLogger("gossipcar.files")
 certificates_log = logging.getLogger("gossipcar.certificates")
-
-
-def describe_error(error: Exception) -> str:
-    """Returns the message for an error in loading a file.
-
-    For an OSError, this is the path and `strerror`, without errno.
-    """
-    if not isinstance(error, OSError):
-        return str(error)
-    return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror)
 
 
 class ReloadingValue(Generic[_Value]):
@@ -262,7 +252,10 @@ def _load_lines(
 
     `read` parses the file. `name` is the setting, for error messages.
     """
-    return _load(name, lambda: ReloadingValue([path], partial(read, path), name)).get if path else None
+    if not path:
+        return None
+    _load(name, partial(check_exists, path))
+    return _load(name, lambda: ReloadingValue([path], partial(read, path), name)).get
 
 
 def _load_certificates(settings: Settings) -> Certificates | None:
@@ -271,6 +264,8 @@ def _load_certificates(settings: Settings) -> Certificates | None:
         return None
     if not all(paths):
         raise SettingError(f"{TLS_SETTINGS} belong together: set all three, or none")
+    for name, path in zip(TLS_SETTINGS.split(", "), paths, strict=True):
+        _load(name, partial(check_exists, path))
     return _load(TLS_SETTINGS, lambda: Certificates(*paths))
 
 

@@ -10,10 +10,13 @@ Invariants:
 
 import codecs
 import logging
+import os
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
+
+from gossip.config import PATH_NOT_CONTENT
 
 MAX_FILE_BYTES = 64 * 1024
 """Maximum size of a file of secrets or tokens. A larger file is rejected, because it is certainly the wrong file."""
@@ -33,10 +36,31 @@ log = logging.getLogger("gossipcar.files")
 
 
 class UnusableFile(Exception):
-    """A credential file has unusable content.
+    """A credential file is missing, or has unusable content.
 
     The message gives the reason, but never quotes the content, which may be secret.
     """
+
+
+def check_exists(path: str) -> None:
+    """Raises UnusableFile, without quoting `path`, if nothing has this path: it may be the secret itself.
+
+    Call this first. All other errors quote the path.
+    """
+    try:
+        os.lstat(path)
+    except OSError as error:
+        raise UnusableFile(f"{error.strerror}; {PATH_NOT_CONTENT}") from None
+
+
+def describe_error(error: Exception) -> str:
+    """Returns the message for an error in loading a file.
+
+    For an OSError, this is the path and `strerror`, without errno.
+    """
+    if not isinstance(error, OSError):
+        return str(error)
+    return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror)
 
 
 def read_secrets(path: str) -> tuple[bytes, ...]:

@@ -64,7 +64,8 @@ def failed_start(*flags: str) -> tuple[int, str, str]:
     ("flag", "line"),
     [
         ("--log-format=xml", "--log-format 'xml' is not allowed: give logfmt or json"),
-        ("--peer-secret-file=/none", "PEER_SECRET_FILE cannot be used: /none: No such file or directory"),
+        ("--peer-secret-file=/none", "PEER_SECRET_FILE cannot be used: No such file or directory; give the path of a "
+         "file, not its content (the value may be a secret, so it is not shown)"),
         ("--service-dns-name=cars", "SERVICE_DNS_NAME=cars cannot be looked up: the package dnspython is missing: "
          "pip install dnspython"),
     ],

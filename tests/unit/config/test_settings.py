@@ -97,7 +97,6 @@ LISTS = [
 
 PORT = "a whole number from 0 to 65535, where 0 means any free port"
 LISTEN_HOSTS = "IP addresses or localhost without port, separated by commas; :: means all"
-FILE = "the path of a readable file"
 HOST_NAMES = "host names, separated by commas, or *"
 ORIGINS = "origins such as https://app.example:8443, separated by commas"
 PEERS = "host:port or host, separated by commas, IPv6 in brackets"
@@ -115,7 +114,6 @@ NOT_ALLOWED = [
     *[("CLIENT_PORT", text, PORT) for text in ("8k", "8,080", "8.0805e+03", "9" * 5000)],
     *[("CLIENT_HOSTS", text, HOST_NAMES) for text in ("*.example.org", ".", "$(HOST)", "café.example")],
     *[("CLIENT_ORIGINS", text, ORIGINS) for text in ("*", "null", "app.example", "https://app.example/map")],
-    *[("PEER_TLS_CERT", text, FILE) for text in ("a\0b", "\udcff")],
     *[("PEERS", text, PEERS) for text in ("::1", "a:0", "http://a", "udp://a:5", "a 46747", "10.0.0.300", "$(HOST):5")],
     *[("SERVICE_DNS_NAME", text, DNS_NAME) for text in ("two words", "a..b", "cars:46747", "http://cars:5", "a\\b")],
     *[("SERVICE_DNS_NAME", text, DNS_NAME) for text in ("10.0.0.1", "$(NAME).shop.svc", "a" * 64, "a." * 127 + "a")],
@@ -219,11 +217,18 @@ def test_empty_environment_variable_counts_as_not_set(text: str) -> None:
     assert (settings.client_port, settings.explicit) == (80, set())
 
 
-def test_private_key_in_place_of_its_path_is_not_shown() -> None:
-    key = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMGByqG\n-----END PRIVATE KEY-----\n"
-    shown = "-----BEGIN PRIVATE KEY----- (the first of 3 lines)"
-    assert error_of({}, {"PEER_TLS_KEY": key}) == f"PEER_TLS_KEY={shown} is not allowed: give {FILE}"
-    assert error_of({"peer_tls_key": key}, {}) == f"--peer-tls-key {shown!r} is not allowed: give {FILE}"
+@pytest.mark.parametrize("secret", ["first-secret\nsecond-secret\n", "with\ta tab", "a\0b", "\udcff"])
+def test_secret_in_place_of_its_path_is_not_shown(secret: str) -> None:
+    error = "is not allowed: give the path of a file, not its content (the value may be a secret, so it is not shown)"
+    assert error_of({}, {"PEER_SECRET_FILE": secret}) == f"PEER_SECRET_FILE {error}"
+    assert error_of({"peer_tls_key": secret}, {}) == f"--peer-tls-key {error}"
+
+
+def test_only_the_first_line_of_another_setting_is_shown() -> None:
+    assert (
+        error_of({}, {"LOG_FORMAT": "a\nb"})
+        == "LOG_FORMAT=a (the first of 2 lines) is not allowed: give logfmt or json"
+    )
 
 
 @pytest.mark.parametrize("value", ["tcp://10.96.190.168:80", "udp://10.96.0.1:53", "sctp://[fd00::1]:9"])

@@ -8,6 +8,7 @@ from gossip.config.settings import SettingError, load_settings
 from gossip.security.credentials import load_credentials
 
 SECRET = b"0123456789abcdef"
+TLS = ("PEER_TLS_CERT", "PEER_TLS_KEY", "PEER_TLS_CA")
 NO_TOKEN = "is not a token; use printable ASCII characters without spaces"
 
 
@@ -20,7 +21,6 @@ def error_of(environ: dict[str, str]) -> str:
 @pytest.mark.parametrize(
     ("name", "content", "reason"),
     [
-        ("PEER_SECRET_FILE", None, "No such file or directory"),
         ("PEER_SECRET_FILE", b" \n\n", "it has no secrets; write 1 to 16, one per line"),
         ("PEER_SECRET_FILE", SECRET + b"\n" + SECRET[1:], "the secret in line 2 is too short: 15 bytes (minimum 16)"),
         ("PEER_SECRET_FILE", (SECRET + b"\n") * 17, "it has 17 secrets; write 1 to 16, one per line"),
@@ -31,11 +31,10 @@ def error_of(environ: dict[str, str]) -> str:
     ],
 )
 def test_error_says_why_a_file_is_unusable_but_not_what_is_in_it(
-    tmp_path: Path, name: str, content: bytes | None, reason: str
+    tmp_path: Path, name: str, content: bytes, reason: str
 ) -> None:
     path = tmp_path / "file"
-    if content is not None:
-        path.write_bytes(content)
+    path.write_bytes(content)
     assert error_of({name: str(path)}) == f"{name} cannot be used: {path}: {reason}"
 
 
@@ -45,10 +44,26 @@ def test_tls_needs_all_three_files(names: set[str]) -> None:
     assert error_of(environ) == "PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA belong together: set all three, or none"
 
 
-def test_unusable_certificate_is_an_error() -> None:
-    environ = dict.fromkeys(("PEER_TLS_CERT", "PEER_TLS_KEY", "PEER_TLS_CA"), "/none")
-    reason = "/none: No such file or directory"
-    assert error_of(environ) == f"PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA cannot be used: {reason}"
+@pytest.mark.parametrize("name", ["PEER_SECRET_FILE", "CLIENT_TOKEN_FILE", *TLS])
+@pytest.mark.parametrize(
+    ("value", "reason"),
+    [
+        ("s3cret", "No such file or directory"),
+        ("/s3c/ret=", "No such file or directory"),
+        ("s3" * 999, "File name too long"),
+    ],
+    ids=["secret", "base64 like a path", "too long"],
+)
+def test_secret_in_place_of_its_path_is_not_shown(name: str, value: str, reason: str) -> None:
+    others = dict.fromkeys(TLS, __file__) if name in TLS else {}
+    advice = "give the path of a file, not its content (the value may be a secret, so it is not shown)"
+    assert error_of(others | {name: value}) == f"{name} cannot be used: {reason}; {advice}"
+
+
+def test_unusable_certificate_is_an_error(tmp_path: Path) -> None:
+    reason = f"{tmp_path}: it is not a regular file"
+    error = error_of(dict.fromkeys(TLS, str(tmp_path)))
+    assert error == f"PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA cannot be used: {reason}"
 
 
 def test_tokens_are_the_lines_of_their_file(tmp_path: Path) -> None:
