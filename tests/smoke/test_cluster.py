@@ -1,6 +1,7 @@
 """Real nodes, started as users start them: the original API, gossip, and the Redis and memcached ports."""
 
 import socket
+import sys
 from collections.abc import Iterator
 
 import pytest
@@ -93,6 +94,7 @@ def test_gossip_alone_makes_nodes_converge_and_fills_a_restarted_node() -> None:
         wait_until(lambda: nodes[2].get(*keys) == lines, what="the copy of the map")
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="unavoidable: on Windows, `terminate` kills a process")
 def test_stopping_node_hands_over_what_no_peer_has() -> None:
     with cluster([["--gossip-fanout=0", "--gossip-interval=3600"]] * 2, in_sync=False) as (staying, stopping):
         assert staying.get("last") is stopping.get("last") is None  # both have finished their bootstrap

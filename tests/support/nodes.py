@@ -17,6 +17,9 @@ ROOT = Path(__file__).parents[2]
 START_SECONDS = 60.0
 """A node that has not printed its addresses within this time is killed, and its test fails."""
 
+_ENVIRON = {"PATH": "/usr/bin:/bin"} | {name: os.environ[name] for name in ["SYSTEMROOT"] if name in os.environ}
+"""The environment of each node. On Windows, sockets need SYSTEMROOT."""
+
 _URL = re.compile(r"\w+://(\S+):(\d+)")
 
 
@@ -50,13 +53,13 @@ class RunningNode:
         """
         command = [*prefix, sys.executable, *python_flags, str(root / "gossipcar.py")]
         command += [f"--client-port={client_port}", f"--peer-port={peer_port}", *flags]
-        self._log = tempfile.TemporaryFile()  # noqa: SIM115
+        self._log = tempfile.NamedTemporaryFile()  # noqa: SIM115
         self.process = subprocess.Popen(
             command,
             stdout=subprocess.PIPE,
             stderr=self._log,
             text=True,
-            env={"PATH": "/usr/bin:/bin", **(environ or {})},
+            env={**_ENVIRON, **(environ or {})},
         )
         timer = threading.Timer(START_SECONDS, self.process.kill)
         timer.start()
@@ -102,8 +105,9 @@ class RunningNode:
     @property
     def log(self) -> str:
         """Everything that the node has logged so far."""
-        # This does not seek, because the node shares the file's position.
-        return os.pread(self._log.fileno(), os.fstat(self._log.fileno()).st_size, 0).decode()
+        # Open the file again, because the node shares the position of `_log`. Windows allows that with O_TEMPORARY.
+        with open(os.open(self._log.name, os.O_RDONLY | getattr(os, "O_TEMPORARY", 0)), "rb") as log:
+            return log.read().decode()
 
     def kill(self) -> None:
         """Kill the node with SIGKILL."""

@@ -70,7 +70,7 @@ class DemoNode:
             f"--my-pod-name=node-{number}",
             *_WITHOUT_CREDENTIALS,
         ]
-        self._log = tempfile.TemporaryFile()  # noqa: SIM115
+        self._log = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -118,8 +118,9 @@ class DemoNode:
     @property
     def last_log_line(self) -> str:
         """The last line that the node wrote to standard error, to explain why the node stopped."""
-        size = os.fstat(self._log.fileno()).st_size
-        lines = os.pread(self._log.fileno(), 1000, max(0, size - 1000)).decode(errors="replace").splitlines()
+        # The node shares the file's position, so read to the end, where its next start goes on writing.
+        self._log.seek(max(0, os.fstat(self._log.fileno()).st_size - 1000))
+        lines = self._log.read().decode(errors="replace").splitlines()
         return lines[-1] if lines else "it said nothing"
 
 

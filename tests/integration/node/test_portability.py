@@ -1,28 +1,35 @@
-"""Nodes work without the system calls that Windows lacks."""
+"""Nodes, the demo and the smoke tests work without the system calls that Windows lacks."""
 
+import subprocess
+import sys
 from pathlib import Path
 
+import pytest
 import requests
 
 from tests.support.cluster import peers_flag
-from tests.support.nodes import RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 
-LIKE_WINDOWS = """
-import select, sys
 
-for name in dir(select):
-    if name.lower().startswith(("poll", "epoll", "devpoll", "kqueue")):
-        delattr(select, name)
-sys.modules.pop("selectors", None)
-sys.modules["resource"] = sys.modules["fcntl"] = None
-print("like Windows", file=sys.stderr)
-"""
+@pytest.fixture
+def environ(tmp_path: Path) -> dict[str, str]:
+    """The environment that makes a Python process, and those that it starts, lack what Windows lacks."""
+    return {"PYTHONPATH": str(ROOT / "tests/support/like_windows"), "LIKE_WINDOWS_LOG": str(tmp_path / "log")}
 
 
-def test_nodes_replicate_without_poll_and_epoll(tmp_path: Path) -> None:
-    (tmp_path / "sitecustomize.py").write_text(LIKE_WINDOWS)
-    ports, environ = free_ports(2), {"PYTHONPATH": str(tmp_path)}
+def processes(environ: dict[str, str]) -> str:
+    """Returns the command lines of the processes that have run like on Windows."""
+    return Path(environ["LIKE_WINDOWS_LOG"]).read_text()
+
+
+def run(*arguments: str, environ: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, *arguments]
+    return subprocess.run(command, env=environ, cwd=ROOT, input="", capture_output=True, text=True, timeout=300)
+
+
+def test_nodes_replicate_and_report(environ: dict[str, str]) -> None:
+    ports = free_ports(2)
     flags = peers_flag(ports), "--gossip-interval=0.1"
     with RunningNode(*flags, environ=environ, peer_port=ports[0]) as first:
         assert first.put("copied", b"1") == 201
@@ -35,5 +42,27 @@ def test_nodes_replicate_without_poll_and_epoll(tmp_path: Path) -> None:
             assert second.put("pushed", b"2") == 201
             wait_until(lambda: second.stats()["nNewsOut"] != "0", what="a push")
             for node in (first, second):
-                assert "like Windows" in node.log
+                assert requests.get(f"{node.peer_url}/metrics", timeout=10).status_code == 200
                 assert "level=error" not in node.log
+    assert processes(environ).count("--client-port") == 2
+
+
+def test_demo_runs(environ: dict[str, str]) -> None:
+    command = [sys.executable, "gossipcar.py", "demo", "--nodes=2", "--seconds=60"]
+    with subprocess.Popen(command, env=environ, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as demo:
+        is_in_sync = b"all 2 nodes in sync\n" in demo.stdout
+        demo.communicate(b"quit\n")
+    assert (is_in_sync, demo.returncode, processes(environ).count("leash.py")) == (True, 0, 2)
+
+
+def test_demo_says_why_a_node_has_ended(environ: dict[str, str]) -> None:
+    demo = run("gossipcar.py", "demo", "--nodes=2", environ=environ | {"GOSSIP_INTERVAL": "soon"})
+    assert demo.returncode == 4
+    assert "did not start: gossipcar: GOSSIP_INTERVAL=soon is not allowed" in demo.stderr
+
+
+def test_smoke_tests_pass(environ: dict[str, str]) -> None:
+    plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "HYPOTHESIS_NO_PLUGINS": "1"}  # the smoke tests need none
+    tests = run("-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/smoke", environ=environ | plugins)
+    assert tests.returncode == 0, tests.stdout + tests.stderr
+    assert "--redis-port=0" in processes(environ)

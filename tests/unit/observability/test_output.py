@@ -1,6 +1,7 @@
 """`LineWriter` with streams that are slow, closed or full."""
 
 import os
+import sys
 import threading
 from typing import TextIO
 
@@ -16,6 +17,7 @@ def pipe() -> tuple[TextIO, TextIO]:
     return open(reader), open(writer, "w")
 
 
+@pytest.mark.skipif(sys.platform == "win32", reason="unavoidable: Windows can't wait for a pipe")
 def test_lines_arrive_in_order_even_through_a_non_blocking_pipe() -> None:
     reader, stream = pipe()
     os.set_blocking(stream.fileno(), False)
