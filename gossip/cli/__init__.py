@@ -8,6 +8,7 @@ Each command returns an exit status, and writes results to standard output and e
 import errno
 import os
 import sys
+from contextlib import suppress
 
 DONE, NEGATIVE, WRONG_USAGE, NOT_REACHABLE, FAILED = range(5)
 """Exit statuses 0 to 4. NEGATIVE means that the command ran, but its answer is no: for example, the key is absent."""
@@ -17,18 +18,34 @@ class WrongUsage(Exception):
     """The command's arguments are invalid. The message says why."""
 
 
+class OutputFailed(Exception):
+    """Standard output can't be written. The message says why, and `__cause__` is the OSError, if there was one."""
+
+
 def write(data: bytes) -> None:
-    """Writes to standard output. Raises OSError."""
+    """Writes to standard output. Raises OutputFailed."""
     # `sys.stdout` is None if the process was started with standard output closed.
     if sys.stdout is None:
-        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-    sys.stdout.buffer.write(data)
+        raise OutputFailed(os.strerror(errno.EBADF))
+    try:
+        sys.stdout.buffer.write(data)
+    except OSError as error:
+        raise OutputFailed(error.strerror) from error
+
+
+def flush() -> None:
+    """Flushes standard output, if it is open. Raises OutputFailed."""
+    try:
+        if sys.stdout is not None:
+            sys.stdout.flush()
+    except OSError as error:
+        raise OutputFailed(error.strerror) from error
 
 
 def write_line(text: str, end: str = "\n") -> None:
-    """Writes a line to standard output and flushes it. Raises OSError."""
+    """Writes a line to standard output and flushes it. Raises OutputFailed."""
     write(f"{text}{end}".encode())
-    sys.stdout.flush()
+    flush()
 
 
 def warn(message: str) -> None:
@@ -38,5 +55,8 @@ def warn(message: str) -> None:
 
 def fail(message: str, status: int) -> int:
     """Prints an error as one line on standard error. Returns `status`, the exit status, unchanged."""
-    print(f"gossipcar: {' '.join(message.split())}", file=sys.stderr)
+    # If standard error is closed, `print` would write into the command's output, such as an export.
+    if sys.stderr is not None:
+        with suppress(OSError):  # a lost warning must not interrupt the command
+            print(f"gossipcar: {' '.join(message.split())}", file=sys.stderr)
     return status

@@ -10,11 +10,11 @@ import re
 import signal
 import sys
 from argparse import Namespace
+from functools import cache
 from typing import Any
 
-from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, write, write_line
+from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
 from gossip.client import Client, ConditionFailed, Entry, NotConfirmed, NotReachable, RequestRefused
-from gossip.client.connections import NOT_A_NODE
 
 _TIMEOUT_SECONDS = 5.0
 """Request timeout of the commands, in seconds. It is longer than the client's default, because latency doesn't matter
@@ -23,10 +23,10 @@ here, and a bootstrapping node may hold a request for 4 s."""
 
 def execute(args: Namespace) -> int:
     """Calls the command function `args.run` with a client. Maps client errors to a message and an exit status."""
-    token_file = args.token_file or os.environ.get("GOSSIPCAR_TOKEN_FILE")
-    token = _read_token(token_file) if token_file else None
+    url, token = args.url or os.environ.get("GOSSIPCAR_URL") or _own_port(), _read_token(args.token_file)
     try:
-        client = Client(args.url or os.environ.get("GOSSIPCAR_URL") or _own_port(), _TIMEOUT_SECONDS, token)
+        # `cache` prints each warning once, also if a command makes many requests.
+        client = Client(url, _TIMEOUT_SECONDS, token, on_warning=cache(warn))
     except ValueError as error:
         raise WrongUsage(str(error)) from None
     try:
@@ -39,8 +39,6 @@ def execute(args: Namespace) -> int:
     except RequestRefused as error:
         hint = "; name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE" if error.status == 401 else ""
         return fail(f"{error}{hint}", FAILED)
-    except (KeyError, TypeError, ValueError):
-        return fail(NOT_A_NODE, NOT_REACHABLE)
 
 
 def _own_port() -> str | None:
@@ -53,15 +51,24 @@ def _own_port() -> str | None:
     return port if re.fullmatch("[1-9][0-9]*", port) else None
 
 
-def _read_token(path: str) -> str:
-    """Returns the first token in a file. Skips empty lines and comments, so a node's CLIENT_TOKEN_FILE works too."""
-    from gossip.security.secret_files import UnusableFile, read_lines
+def _read_token(flag: str | None) -> str | None:
+    """Returns the first token in the file that `--token-file` or else GOSSIPCAR_TOKEN_FILE names; None without either.
+
+    Skips empty lines and comments, so a node's CLIENT_TOKEN_FILE works too.
+    """
+    name = "--token-file" if flag else "GOSSIPCAR_TOKEN_FILE"
+    if not (path := flag or os.environ.get(name)):
+        return None
+    from gossip.security.secret_files import UnusableFile, check_exists, describe_error, read_lines
 
     try:
-        return next(filter(None, read_lines(path))).decode("latin-1")
-    except (OSError, StopIteration, UnusableFile, ValueError) as error:
-        reason = getattr(error, "strerror", None) or str(error) or "the file is empty"
-        raise WrongUsage(f"no token in {path}: {reason}") from None
+        check_exists(path)
+        token = next(filter(None, read_lines(path)), None)
+    except (OSError, UnusableFile) as error:
+        raise WrongUsage(f"{name} cannot be used: {describe_error(error)}") from None
+    if token is None:
+        raise WrongUsage(f"{name} cannot be used: {path} has no token")
+    return token.decode("latin-1")
 
 
 def run_get(client: Client, args: Namespace) -> int:

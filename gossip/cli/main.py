@@ -18,12 +18,15 @@ from gossip.cli import (
     DONE,
     FAILED,
     WRONG_USAGE,
+    OutputFailed,
     WrongUsage,
     client_commands,
     fail,
+    flush,
     transfer,
+    write_line,
 )
-from gossip.cli.source_argument import names_server, without_passwords
+from gossip.cli.source_argument import names_server, quote_unknown, without_passwords
 from gossip.client import Client
 from gossip.parsing.units import to_seconds
 
@@ -83,15 +86,26 @@ def main() -> int:
         try:
             return _run(sys.argv[1:])
         finally:
-            if sys.stdout is not None:
-                sys.stdout.flush()
-    except OSError as error:
+            flush()
+    except OutputFailed as error:
         # Point standard output at /dev/null, because Python flushes it again at exit, which would fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         # A broken pipe is not an error: the reader, such as `head`, has read all that it wants.
-        if isinstance(error, BrokenPipeError):
+        if isinstance(error.__cause__, BrokenPipeError):
             return DONE
-        return fail(f"standard output: {error.strerror}", FAILED)
+        return fail(f"standard output: {error}", FAILED)
+    except Exception as error:
+        return fail(without_passwords(_describe_bug(error), sys.argv[1:]), FAILED)
+
+
+def _describe_bug(error: Exception) -> str:
+    """Returns the message for an exception that no command expects, with the place that a bug report needs."""
+    import traceback
+
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    place = f"{frame.name} ({os.path.basename(frame.filename)}, line {frame.lineno})"
+    advice = "this may be a bug in Gossipcar, so please report it"
+    return f"unexpected error in {place}: {type(error).__name__}: {error}; {advice}"
 
 
 def _run(argv: Sequence[str]) -> int:
@@ -101,7 +115,7 @@ def _run(argv: Sequence[str]) -> int:
         parser = _parser(with_node_settings=argv[:1] == ["doctor"])
         args, unknown = parser.parse_known_args(argv)
         if unknown:
-            raise WrongUsage(f"{_explain_unknown(args, unknown)}; see {parser.prog} {args.command} --help")
+            raise WrongUsage(f"{_explain_unknown(args, unknown, argv)}; see {parser.prog} {args.command} --help")
         if args.command == "demo":
             from gossip.cli.demo.run import run_demo
 
@@ -121,13 +135,13 @@ def _run(argv: Sequence[str]) -> int:
         return fail(without_passwords(str(error), argv), WRONG_USAGE)
 
 
-def _explain_unknown(args: Namespace, unknown: Sequence[str]) -> str:
+def _explain_unknown(args: Namespace, unknown: Sequence[str], argv: Sequence[str]) -> str:
     """Returns the error for arguments that the command doesn't have."""
     if args.command == "import":
         # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
         unknown = [match[0] if (match := re.match("--[a-z_-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
     advice = _advise(args, unknown[0].partition("=")[0]) if "usage" in args else ""
-    return f"unrecognized arguments: {' '.join(unknown)}" + (f"; {advice}" if advice else "")
+    return f"unrecognized arguments: {quote_unknown(unknown, argv)}" + (f"; {advice}" if advice else "")
 
 
 def _advise(args: Namespace, typed: str) -> str:
@@ -150,6 +164,9 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         raise WrongUsage(f"{message}; see {self.prog} --help")
+
+    def print_help(self, file: object = None) -> None:
+        write_line(self.format_help(), end="")  # so that a failure is reported like that of any other output
 
 
 def _parser(with_node_settings: bool) -> _Parser:
@@ -363,7 +380,10 @@ def _key(argument: str) -> str:
 
 def _etag(argument: str) -> str:
     """Returns an ETag argument in the double quotes that HTTP requires, which the shell may have removed."""
-    return f'"{argument}"' if re.fullmatch(r"[\w-]+", argument) else argument
+    etag = argument.strip()  # an ETag that was cut from a response's headers ends in CR
+    if re.search(r"[\r\n]|[^\0-\xff]", etag):
+        raise ArgumentTypeError(f"{argument!r} is not an ETag; give one as `get --json` prints it")
+    return f'"{etag}"' if re.fullmatch(r"[\w-]+", etag) else etag
 
 
 def _seconds(argument: str) -> float:

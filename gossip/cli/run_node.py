@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from gossip import __version__
-from gossip.cli.source_argument import without_passwords
+from gossip.cli.source_argument import quote_unknown, without_passwords
 from gossip.config.setting_warnings import USE_TOKEN_FILE
 from gossip.config.settings import (
     DEFAULTS,
@@ -138,7 +138,8 @@ class _Parser(argparse.ArgumentParser):
         if unknown:
             meant = ["import --check"] if unknown[0] == "--check" else _flags_meant_by(unknown[0])
             hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
-            raise SettingError(without_passwords(f"unrecognized arguments: {' '.join(unknown)}; {hint}", argv))
+            message = f"unrecognized arguments: {quote_unknown(unknown, argv)}; {hint}"
+            raise SettingError(without_passwords(message, argv))
         return vars(flags)
 
     def format_help(self) -> str:

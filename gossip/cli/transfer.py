@@ -31,18 +31,32 @@ def run_export(client: Client, args: Namespace) -> int:
         raise WrongUsage("export writes only files; to copy keys to Redis, see docs/moving-from-redis.md#going-back")
     if args.file == STANDARD_STREAM:
         # If the exported lines go to the terminal, a progress line would garble them.
-        _export(client, args.prefix, write, show_progress=not os.isatty(1))
+        if not _export(client, args.prefix, write, show_progress=not os.isatty(1)):
+            warn(_explain_empty_export(args.prefix))
         return DONE
+    name = without_passwords(args.file, [args.file])
     try:
+        had_content = os.path.isfile(args.file) and os.path.getsize(args.file) > len(HEADER + end_line(0))
         with _replacing(args.file) as file:
-            _export(client, args.prefix, file.write, show_progress=True)
+            keys = _export(client, args.prefix, file.write, show_progress=True)
     except OSError as error:
-        name = without_passwords(args.file, [args.file])
         return fail(f"{name}: {error.strerror}; name another file, or none for standard output", FAILED)
+    if not keys:
+        # The file is replaced all the same: exit status 0 says that it holds the map, and an import of the old file
+        # would bring deleted keys back.
+        loss = f"; this has replaced {name}, which was not empty" if had_content else ""
+        warn(_explain_empty_export(args.prefix) + loss)
     return DONE
 
 
-def _export(client: Client, prefix: str, output: Callable[[bytes], object], show_progress: bool) -> None:
+def _explain_empty_export(prefix: str) -> str:
+    reason = f"no key begins with {prefix!r}" if prefix else "the map is empty"
+    hint = " (a prefix is no pattern; leave the * out)" if prefix.endswith("*") else ""
+    return f"exported no keys, because {reason}{hint}"
+
+
+def _export(client: Client, prefix: str, output: Callable[[bytes], object], show_progress: bool) -> int:
+    """Passes the export file's content to `output`, and returns the number of keys."""
     keys = 0
     with _explaining_old_nodes(), progress("exported", show_progress) as report:
         pages = client.export_records(prefix=prefix)
@@ -55,6 +69,7 @@ def _export(client: Client, prefix: str, output: Callable[[bytes], object], show
             report(keys)
             page = next(pages, b"")
     output(end_line(keys))
+    return keys
 
 
 @contextmanager

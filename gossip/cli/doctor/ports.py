@@ -232,11 +232,11 @@ def _query_node(url: str, token: str | None) -> tuple[dict[str, str], dict[str, 
             # The peer port rejects `GET /stats`, so a peer port is not mistaken for the client port.
             stats = client.stats()
             peers = client.peers()
-        is_node = stats["bytes"].isdecimal() and stats["entries"].isdecimal() and "notHeard" in peers
-        return (stats, peers) if is_node else None
     except RequestRefused as refused:
         if refused.status == 401:
             raise
         return None
-    except (GossipcarError, KeyError, TypeError, ValueError):
+    except GossipcarError:
         return None
+    is_node = all(stats.get(name, "").isdecimal() for name in ("bytes", "entries")) and "notHeard" in peers
+    return (stats, peers) if is_node else None

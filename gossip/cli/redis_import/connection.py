@@ -53,6 +53,10 @@ class ErrorReply(NamedTuple):
         return self.text.partition(" ")[0]
 
 
+class _NotResp(Exception):
+    """The source's reply is not RESP."""
+
+
 class Connection:
     """A connection to the source. Its methods raise SourceError, after which it can only be closed."""
 
@@ -109,23 +113,23 @@ class Connection:
         return replies
 
     def _read_reply(self, depth: int) -> Reply:
-        """Raises EOFError, OSError, or ValueError if the input is not RESP."""
+        """Raises EOFError, OSError or _NotResp."""
         line = self._input.readline(_MAX_LINE_BYTES)
         kind, content = line[:1], line[1:-2]
         if not line.endswith(b"\r\n"):
-            raise EOFError if kind in b"$:+*-" and len(line) < _MAX_LINE_BYTES else ValueError
+            raise EOFError if kind in b"$:+*-" and len(line) < _MAX_LINE_BYTES else _NotResp
         if kind == b"$":
-            return self._read_string(int(content))
+            return self._read_string(_to_int(content))
         if kind == b":":
-            return int(content)
+            return _to_int(content)
         if kind == b"+":
             return content
         if kind == b"-":
             return ErrorReply(_printable(content))
         if kind != b"*" or depth == _MAX_DEPTH:
-            raise ValueError
+            raise _NotResp
         items = []
-        for _ in range(int(content)):
+        for _ in range(_to_int(content)):
             item = self._read_reply(depth + 1)
             self._bytes_left -= not item or not isinstance(item, bytes)  # so that empty items are limited, too
             if self._bytes_left >= 0:
@@ -143,7 +147,7 @@ class Connection:
             while length and (discarded := self._input.read(min(length, _DISCARD_BYTES))):
                 length -= len(discarded)
         if (end := self._input.read(2)) != b"\r\n":
-            raise EOFError if len(end) < 2 else ValueError
+            raise EOFError if len(end) < 2 else _NotResp
         return string
 
     @contextmanager
@@ -158,7 +162,7 @@ class Connection:
                 f"the certificate of {address} is not trusted: {error.verify_message.rstrip('.')}; use the host name "
                 "in the certificate, and for a private CA, add ?ssl_ca_certs=FILE to the URL"
             ) from None
-        except ValueError:
+        except _NotResp:
             raise SourceNotReachable(f"{address} doesn't answer as a Redis server does{advice}") from None
         except TimeoutError:
             raise SourceNotReachable(f"{address} has not answered for {self._timeout:g} s{advice}") from None
@@ -170,10 +174,19 @@ class Connection:
                 ) from None
             proxy = "" if self._has_replied else "; if it is a proxy such as twemproxy, name the server behind it"
             raise SourceNotReachable(f"{address} has closed the connection{advice}{proxy}") from None
+        except UnicodeError:  # from the encoding of a host name that DNS doesn't allow
+            raise SourceNotReachable(f"{address} is not a valid address; check the host") from None
         except OSError as error:
             raise SourceNotReachable(
                 f"no Redis server answers at {address}: {error.strerror}; check the host and the port"
             ) from None
+
+
+def _to_int(digits: bytes) -> int:
+    try:
+        return int(digits)
+    except ValueError:
+        raise _NotResp from None
 
 
 def _printable(error: bytes) -> str:

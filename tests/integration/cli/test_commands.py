@@ -231,7 +231,7 @@ def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:
     command, environ = [sys.executable, "-c", program], {"GOSSIPCAR_URL": node.url}
     process = subprocess.run(command, env=environ, cwd=ROOT, capture_output=True, text=True, check=True)
     loaded = {name.split(".")[1] for name in process.stdout.split()[1:]}
-    assert loaded == {"__main__", "cli", "client", "json_fields", "units"}
+    assert loaded == {"__main__", "cli", "client", "parsing"}
 
 
 def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
@@ -266,7 +266,7 @@ def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
         ),
         (["get", "a", "--url", "https://a"],
          "'https://a' is not the URL of a node, such as http://localhost:8080"),
-        (["get", "a", "--token-file", "/dev/null"], "no token in /dev/null: the file is empty"),
+        (["get", "a", "--token-file", "/dev/null"], "--token-file cannot be used: /dev/null has no token"),
     ],
 )  # fmt: skip
 def test_wrong_usage_is_one_line_and_status_2(arguments: list[str | bytes], error: str) -> None:
@@ -313,6 +313,11 @@ def test_refused_request_is_one_line_and_status_4(node: RunningNode, run: Run) -
     status, _, errors = run_command(node.peer_url, "get", "text")
     assert status == 4
     assert errors == "gossipcar: this path is on the port for clients: CLIENT_PORT\n"
+
+
+def test_warning_of_the_node_is_printed(run: Run) -> None:
+    warning = "gossipcar: warning: a prefix is no pattern; leave the * out\n"
+    assert run("delete", "--prefix", "user:*") == (0, "0\n", warning)
 
 
 def test_missing_token_is_explained() -> None:

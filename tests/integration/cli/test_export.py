@@ -131,7 +131,8 @@ def test_new_sessions_survive_in_the_copy_of_a_full_map_and_flushdb_empties_it()
 def test_export_of_many_pages_is_the_imported_file_and_only_its_owner_reads_it(import_file, tmp_path):
     content = export_of(*numbered(2500))
     with RunningNode() as target:
-        assert run_command(target.url, "export") == (0, export_of().encode(), "")
+        warning = "gossipcar: warning: exported no keys, because the map is empty\n"
+        assert run_command(target.url, "export") == (0, export_of().encode(), warning)
         assert import_file(content, target=target) == (0, b"imported 2,500 keys\n", "")
         assert run_command(target.url, "export", "again") == (0, b"", "")
     assert (tmp_path / "again").read_text() == content
