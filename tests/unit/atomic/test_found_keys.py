@@ -13,6 +13,7 @@ from gossip.keyspace import executor
 from gossip.keyspace.effect import ATOMIC, SCRIPT
 from gossip.observability import near_limit
 from tests.support.nodes import wait_until
+from tests.support.scripts import needs_lupa
 from tests.support.timeouts import ENDLESS
 from tests.unit.frontends.redis.serving import serving
 from tests.unit.keyspace.cluster import Cluster
@@ -169,6 +170,7 @@ def test_commands_that_find_a_busy_key_get_it_in_the_order_of_their_arrival():
 NEW_ORDER = "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', 'order:' .. id, 'state', 'new') return id"
 
 
+@needs_lupa
 def test_script_keeps_its_counter_while_it_reserves_the_key_of_the_new_id():
     cluster, steps = Cluster(3), []
     cluster.is_lost = lambda node_id, step: node_id == 3 and steps.append(step)
@@ -178,6 +180,7 @@ def test_script_keeps_its_counter_while_it_reserves_the_key_of_the_new_id():
 
 
 @pytest.mark.slow
+@needs_lupa
 def test_each_of_many_clients_stores_under_a_new_id(monkeypatch):
     monkeypatch.setattr(executor, "RESERVE_SECONDS", ENDLESS)
     cluster = Cluster(3)
@@ -198,6 +201,7 @@ def test_each_of_many_clients_stores_under_a_new_id(monkeypatch):
         "math.random(1000000)",
     ],
 )
+@needs_lupa
 def test_random_choice_repeats_in_each_run_of_a_script_but_not_in_each_call(choice):
     cluster, script = Cluster(3), f"local choice = {choice} redis.call('SET', 'taken:' .. choice, 1) return choice"
     with serving(api=cluster.first) as redis, redis.client() as client:

@@ -24,6 +24,7 @@ from gossip.frontends.redis.command_table import keys_of
 from gossip.frontends.redis.commands.spec import InTransaction
 from gossip.store.table import StoreLimits
 from tests.support.resp import Client
+from tests.support.scripts import needs_lupa
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.memcached.serving import NO_CREDENTIALS, Memcached
 from tests.unit.frontends.redis.commands.dialogues import DIALOGUES
@@ -176,7 +177,11 @@ def test_each_redis_command_has_a_sample() -> None:
     assert names == {*REDIS_TABLE}
 
 
-@pytest.mark.parametrize("dialogue", DIALOGUES, ids=lambda dialogue: "; ".join(dialogue)[:60])
+@pytest.mark.parametrize(
+    "dialogue",
+    [pytest.param(each, marks=needs_lupa if "EVAL" in " ".join(each) else ()) for each in DIALOGUES],
+    ids=lambda dialogue: "; ".join(dialogue)[:60],
+)
 def test_reference_has_the_replies_of_redis(dialogue: dict[str, object]) -> None:
     reference, lines = run_dialogues(Path(), False), [*dialogue]
     assert {line: reference["; ".join(lines[:count])][0] for count, line in enumerate(lines, 1)} == dialogue
