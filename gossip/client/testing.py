@@ -126,11 +126,14 @@ def _read_urls(process: "subprocess.Popen[bytes]") -> dict[str, str]:
 
 
 def _wait_until_in_sync(nodes: Sequence[PrivateNode]) -> None:
-    """Blocks until each node has synced with all others, so that `wait=all` reaches them. Raises RuntimeError."""
+    """Blocks until each node is ready and has synced with all others. Raises RuntimeError.
+
+    Only then does `wait=all` reach all nodes: it skips a node that still copies the map, even an empty one.
+    """
     deadline = time.monotonic() + _START_SECONDS
     for node in nodes:
         with Client(node.url, timeout=_START_SECONDS) as client:
-            while client.peers()["agreeing"] < len(nodes) - 1:
+            while client.stats()["notReadyBecause"] or client.peers()["agreeing"] < len(nodes) - 1:
                 if time.monotonic() > deadline:
                     raise RuntimeError(f"the nodes did not find each other within {_START_SECONDS:g} s")
                 time.sleep(0.02)
