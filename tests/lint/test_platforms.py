@@ -9,6 +9,7 @@ import pytest
 from tests.support.nodes import ROOT
 
 GUARDED = {
+    "gossip/net/capacity.py": {"TCP_DEFER_ACCEPT"},
     "gossip/net/limits.py": {"getrlimit", "setrlimit", "RLIMIT_NOFILE", "RLIM_INFINITY"},
     "gossip/net/polling.py": {"epoll", "EPOLLOUT"},
     "gossip/observability/metrics.py": {"sysconf"},  # only after /proc has been read
