@@ -51,8 +51,7 @@ def run_export(client: Client, args: Namespace) -> int:
 
 def _explain_empty_export(prefix: str) -> str:
     reason = f"no key begins with {prefix!r}" if prefix else "the map is empty"
-    hint = " (a prefix is no pattern; leave the * out)" if prefix.endswith("*") else ""
-    return f"exported no keys, because {reason}{hint}"
+    return f"exported no keys, because {reason}"
 
 
 def _export(client: Client, prefix: str, output: Callable[[bytes], object], show_progress: bool) -> int:

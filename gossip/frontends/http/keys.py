@@ -58,10 +58,10 @@ def list_keys(services: ApiServices, request: Request) -> Response:
     page = request.read_within_budget(read, size)
     with _build_lock:
         response = _page_response(page.entries, page.has_more, with_values)
-    return response if page.entries else _explain_no_match(prefix, response)
+    return response if page.entries else explain_no_match(prefix, response)
 
 
-def _explain_no_match(prefix: bytes, response: Response) -> Response:
+def explain_no_match(prefix: bytes, response: Response) -> Response:
     """Adds a warning to the response for a prefix that no key has, if the prefix looks like a pattern."""
     return with_warnings(["a prefix is no pattern; leave the * out"], response) if prefix.endswith(b"*") else response
 
@@ -137,6 +137,6 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         return {"deleted": deleted, "next": last.decode() if seen == limit else None}
 
     def respond(result: dict[str, object]) -> Response:
-        return json_response(result) if result["deleted"] else _explain_no_match(prefix, json_response(result))
+        return json_response(result) if result["deleted"] else explain_no_match(prefix, json_response(result))
 
     return write.run(delete, (), respond)

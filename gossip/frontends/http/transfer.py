@@ -22,7 +22,7 @@ from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_value
 from gossip.frontends.http.formats.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
 from gossip.frontends.http.formats.parameters import parse_query, parse_switch, validate_key
-from gossip.frontends.http.keys import entries_with_prefix
+from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
 from gossip.keyspace.attributes import (
@@ -91,7 +91,8 @@ def export_records(services: ApiServices, request: Request) -> Response:
     body = io.BytesIO()
     for key, entry in page:
         _write_record(body, keyspace, key, entry)
-    return Response(200, (body.getvalue(),), OCTET_STREAM)
+    response = Response(200, (body.getvalue(),), OCTET_STREAM)
+    return response if page or after else explain_no_match(prefix, response)
 
 
 def _write_record(out: io.BytesIO, keyspace: Keyspace, key: bytes, entry: Entry) -> None:

@@ -26,7 +26,7 @@ def export_nothing(*arguments: str) -> tuple[int, bytes, str]:
     [
         ([], "the map is empty"),
         (["--prefix=user:"], "no key begins with 'user:'"),
-        (["--prefix=user:*"], "no key begins with 'user:*' (a prefix is no pattern; leave the * out)"),
+        (["--prefix=user:*"], "no key begins with 'user:*'"),
     ],
 )
 def test_export_of_nothing_says_so(flags, reason, tmp_path) -> None:

@@ -230,8 +230,8 @@ def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, name, body):
 
 
 def test_pattern_or_list_of_keys_that_finds_nothing_gets_a_hint(api):
-    for line in ("GET /keys?prefix=p*", "DELETE /keys?prefix=p*"):
-        assert warnings(send(api, line)) == ["a prefix is no pattern; leave the * out"]
+    for line in ("GET /keys?prefix=p*", "DELETE /keys?prefix=p*", "POST /export?prefix=p*"):
+        assert warnings(send(api, line, b"")) == ["a prefix is no pattern; leave the * out"]
     assert warnings(api.get("/map?k=a,p/1")) == ["a comma is part of the key; for several keys, write k=<key>&k=<key>"]
     response = api.delete("/map?k=p/*&wait=all")
     warning = "a * is part of the key; for the keys with a prefix, use /keys?prefix=<text>"
