@@ -227,11 +227,11 @@ class Server(socketserver.ThreadingTCPServer):
         if verdict is Verdict.WAIT:
             self._poller.pause_accepting(_RETRY_SECONDS)
             return
-        if verdict is not Verdict.ACCEPT:
-            log.warning(
-                "connections are rejected or closed, because there are too many",
-                extra={"limit": self.limits.connections},
-            )
+        limit = {"limit": self.limits.connections}
+        if verdict is Verdict.REPLACE:
+            log.warning("idle connections are closed to make room, because there are too many", extra=limit)
+        elif verdict is Verdict.REJECT:
+            log.warning("connections are rejected, because there are too many", extra=limit)
         try:
             client, address = self.get_request()
             connection = self._connection_class(client, address, self)
