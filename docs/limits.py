@@ -68,7 +68,7 @@ LIMITS = {
         ("`GET /map` as JSON", f"{_size(MAX_JSON_VALUES)} of values, {_size(MAX_JSON_BYTES)} of JSON", "422"),
         ("`GET /map` of several keys, as lines", "about 2.7 MiB of hashes and sets", "422"),
         ("all feature flags in one response", _size(MAX_FLAGS_BYTES), "an error"),
-        ("connections", _setting("MAX_CONNECTIONS"), "[a wait](routes.md#connections)"),
+        ("connections", _setting("MAX_CONNECTIONS"), "[a wait, and at last 503](routes.md#connections)"),
         ("watchers and subscribers", _setting("MAX_WATCHERS"), "503"),
         ("their channels or keys together", "about 16,000 channels or 65,000 keys; more with MAX_WATCHERS", "503"),
     ],

@@ -12,6 +12,8 @@ _HARMLESS = re.compile(r"(?:\w+://)?[\w.-]+:[0-9]+[/\w.-]*|https?://[^@?]*|(?!re
 """Matches an address that has no password."""
 _SECRET_FLAG = re.compile(r"--[\w-]*(secret|token|password|key|cert)s?([-_]?(file|path))?", re.IGNORECASE)
 """Matches a flag, ours or a guessed one, whose value is a secret, or may be one in place of its file's path."""
+_FLAGS_FOR_PATHS = ("-file", "-tls-key", "-tls-cert")
+"""The endings of our own flags among these."""
 _LONG_FLAG = re.compile(r"--[a-z][a-z_-]*(=|$)", re.IGNORECASE)
 
 
@@ -21,7 +23,7 @@ def names_server(argument: str) -> bool:
 
 
 def quote_unknown(unknown: Sequence[str], arguments: Sequence[str]) -> str:
-    """Returns the `unknown` ones of the command line's `arguments` for an error, with `...` in place of secrets."""
+    """Formats the unrecognized arguments for an error, with `...` in place of secrets. `arguments` are all of them."""
     secrets = _find_secrets(arguments)
 
     def quote(word: str) -> str:
@@ -32,7 +34,7 @@ def quote_unknown(unknown: Sequence[str], arguments: Sequence[str]) -> str:
 
 
 def _find_secrets(arguments: Sequence[str]) -> set[str]:
-    """Returns the arguments between a flag for a secret and the next flag, unless the flag names an existing file.
+    """Returns the arguments between a flag for a secret and the next flag, unless our flag names an existing file.
 
     There may be several, because the shell splits `$(cat FILE)` into words.
     """
@@ -40,7 +42,7 @@ def _find_secrets(arguments: Sequence[str]) -> set[str]:
     for word, following in zip(arguments, [*arguments[1:], ""], strict=False):
         flag, equals, value = word.partition("=")
         if _SECRET_FLAG.fullmatch(flag):
-            is_secret = not os.path.lexists(value if equals else following)
+            is_secret = not (flag.endswith(_FLAGS_FOR_PATHS) and os.path.lexists(value if equals else following))
         elif _LONG_FLAG.match(word):
             is_secret = False
         elif is_secret:

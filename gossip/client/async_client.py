@@ -4,14 +4,16 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from typing import Any, SupportsIndex, TypeVar
 
 from .background import Callback, EventStream, KeptKey, MirroredKeys
 from .client import is_idle, run
-from .connections import Connections
+from .connections import Connections, HttpRequest, HttpResponse
 from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
+from .request_queue import RequestQueue
 from .results import Event, Message, parse_message
 
 T = TypeVar("T")
@@ -143,21 +145,6 @@ async def _connect(host: str, port: int, timeout: float) -> AsyncioStream:
     return AsyncioStream(reader, transport)
 
 
-class _Slots:
-    """A semaphore for tasks. It implements the `Slots` protocol."""
-
-    def __init__(self, count: int) -> None:
-        self._semaphore = asyncio.Semaphore(count)
-
-    async def acquire(self) -> None:
-        # Starting the other tasks of a large `gather` can take seconds, which must not count towards a timeout.
-        await asyncio.sleep(0)
-        await self._semaphore.acquire()
-
-    def release(self) -> None:
-        self._semaphore.release()
-
-
 class PerLoop(PerProcess[T]):
     """Holds a separate, lazily created value for each event loop of each process.
 
@@ -171,6 +158,17 @@ class PerLoop(PerProcess[T]):
                 if loop.is_closed():
                     self._values.pop((process, loop), None)
         return owner
+
+
+class _QueuedConnections(Connections):
+    """Sends requests to one node, after they have waited in their event loop's `RequestQueue`."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self._queues = PerLoop(RequestQueue)
+
+    async def _get_response(self, request: HttpRequest) -> HttpResponse:
+        return await self._queues.get().run(partial(super()._get_response, request))
 
 
 class AsyncClient(Operations):
@@ -192,7 +190,10 @@ class AsyncClient(Operations):
         `timeout` is in seconds per request. `token` is the bearer token, if the node requires one. `on_warning(text)`
         gets each of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        super().__init__(Connections(_connect, asyncio.sleep, _Slots, url, timeout, token, PerLoop, on_warning))
+        arguments = _connect, asyncio.sleep, url, timeout, token, PerLoop, on_warning
+        super().__init__(_QueuedConnections(*arguments))
+        self._renewals = _QueuedConnections(*arguments)
+        """For `keep`, whose keys would expire while their renewals wait behind a burst of other calls."""
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -205,13 +206,14 @@ class AsyncClient(Operations):
         # RuntimeError means that no event loop is running, so there are no connections to close.
         with suppress(RuntimeError):
             self._connections.close()
+            self._renewals.close()
 
     def keep(self, key: str, value: bytes | str, *, ttl: float) -> "AsyncKept":
         """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit.
 
         `ttl` is in seconds. If the process dies, the value expires after that time.
         """
-        return AsyncKept(self, key, value, ttl)
+        return AsyncKept(Operations(self._renewals), key, value, ttl)
 
     @asynccontextmanager
     async def follow(self, prefix: str, callback: Callback | None = None) -> AsyncIterator[MirroredKeys]:

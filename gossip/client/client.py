@@ -4,7 +4,6 @@
 drive them to completion without an event loop.
 """
 
-import queue
 import socket
 import threading
 import time
@@ -98,7 +97,7 @@ class Client(Closing):
         in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each
         of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        self._connections = Connections(_connect, _sleep, _Slots, url, timeout, token, on_warning=on_warning)
+        self._connections = Connections(_connect, _sleep, url, timeout, token, on_warning=on_warning)
         self._operations = Operations(self._connections)
 
     def close(self) -> None:
@@ -345,24 +344,6 @@ class BlockingStream:
     def close(self) -> None:
         self._file.close()
         self._socket.close()
-
-
-class _Slots:
-    """A semaphore for threads. It implements the `Slots` protocol.
-
-    `threading.Semaphore` could deadlock if a signal handler uses the client.
-    """
-
-    def __init__(self, count: int) -> None:
-        self._free: queue.SimpleQueue[None] = queue.SimpleQueue()
-        for _ in range(count):
-            self.release()
-
-    async def acquire(self) -> None:
-        self._free.get()
-
-    def release(self) -> None:
-        self._free.put(None)
 
 
 async def _sleep(seconds: float) -> None:

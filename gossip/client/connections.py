@@ -21,12 +21,11 @@ import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from .node_warnings import OnWarning, log_once, parse_warnings
-from .pool import Pool, Slots
+from .pool import Pool
 from .processes import PerProcess
 from .results import GossipcarError, NotConfirmed, NotReachable, RequestRefused, refusal
 
@@ -193,12 +192,11 @@ Connect = Callable[[str, int, float], Awaitable[Stream]]
 class Connection:
     """An HTTP connection to a node. Its methods raise OSError, also for malformed responses."""
 
-    def __init__(self, stream: Stream, host: str, on_warning: OnWarning) -> None:
+    def __init__(self, stream: Stream, host: str) -> None:
         """Wraps an open TCP stream. `host` is the value of the Host header in each request."""
         self.stream = stream
         self.url = f"http://{host}"
         self._host = host
-        self._on_warning = on_warning
 
     @property
     def is_open(self) -> bool:
@@ -224,7 +222,7 @@ class Connection:
     async def read_head(self) -> tuple[int, dict[str, str]]:
         """Reads a response's status line and headers. Returns the status code, and the headers by lower-case name.
 
-        Reports the node's warnings.
+        The values of a repeated `Warning` are joined by commas.
         """
         line = await self.stream.read_line()
         if not line:
@@ -238,10 +236,7 @@ class Connection:
             if not colon:
                 return int(status[1]), received
             name, value = name.lower(), value.strip()
-            received[name] = value
-            if name == "warning":
-                for text in parse_warnings(value):
-                    self._on_warning(text)
+            received[name] = f"{received[name]}, {value}" if name == "warning" and name in received else value
         raise OSError("the response has too many headers")
 
     async def read_body(self, headers: Mapping[str, str]) -> AsyncIterator[bytes]:
@@ -289,7 +284,6 @@ class Connections:
         self,
         connect: Connect,
         sleep: Callable[[float], Awaitable[object]],
-        slots: Callable[[int], Slots],
         url: str | None,
         timeout: float | None,
         token: str | None = None,
@@ -298,7 +292,7 @@ class Connections:
     ) -> None:
         """Opens no connection yet. Raises ValueError for an invalid URL, token or timeout.
 
-        `connect`, `sleep` and `slots` are the blocking or the asyncio forms, `timeout` is in seconds, and `token` is a
+        `connect` and `sleep` are the blocking or the asyncio functions, `timeout` is in seconds, and `token` is a
         bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost. `per_owner` is
         the class that keeps pools apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         `on_warning` gets the node's warnings, which are otherwise logged.
@@ -309,11 +303,10 @@ class Connections:
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._arguments = connect, sleep, slots, url, timeout, token, per_owner, on_warning
+        self._arguments = connect, sleep, url, timeout, token, per_owner, on_warning
         self._on_warning = on_warning or log_once
         self._connect = connect
         self.sleep = sleep
-        self._slots = slots
         if url is None:
             url = os.environ.get("GOSSIPCAR_URL") or None
         self._address = _parse_url(url) if url is not None else None
@@ -322,12 +315,12 @@ class Connections:
         self.timeout = HANG_SECONDS if timeout is None else timeout
         self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
-        self._pools = per_owner(partial(Pool, slots))
+        self._pools = per_owner(Pool)
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
         # gave no URL, the unpickled object then searches again on the machine where it is unpickled.
-        return Connections, self._arguments
+        return type(self), self._arguments
 
     async def send(self, request: HttpRequest) -> HttpResponse:
         """Sends a request and returns its response.
@@ -335,12 +328,14 @@ class Connections:
         Raises NotReachable if no node answers, RequestRefused for an error status, and NotConfirmed for too few acks.
         """
         try:
-            response = await self._pools.get().run_in_turn(partial(self._send_now, request))
+            response = await self._get_response(request)
         except OSError as error:
             raise self._not_reachable(error) from error
+        self._report_warnings(response.headers)
         return response.check(request.needs_acks)
 
-    async def _send_now(self, request: HttpRequest) -> HttpResponse:
+    async def _get_response(self, request: HttpRequest) -> HttpResponse:
+        """Sends a request on an idle connection, or else on a new one. Raises OSError."""
         if idle := self._pools.get().take_idle():
             try:
                 return await self._send_on(idle, request)
@@ -360,6 +355,7 @@ class Connections:
             try:
                 await self._send_and_wait(connection, request)
                 status, headers = await connection.stream.within(self.timeout, connection.read_head())
+                self._report_warnings(headers)
                 chunks = connection.read_body(headers)
                 if status != 200:
                     body = b"".join([chunk async for chunk in chunks])
@@ -380,7 +376,7 @@ class Connections:
     async def _open(self) -> Connection:
         host, port = self._address or await self._find_node()
         stream = await self._connect(host, port, self.timeout)
-        return Connection(stream, _join(host, port), self._on_warning)
+        return Connection(stream, _join(host, port))
 
     async def _find_node(self) -> tuple[str, int]:
         """Returns the (host, port) of the node on localhost, at port 80 or else 8080, and remembers it.
@@ -399,7 +395,7 @@ class Connections:
 
         A node answers this request even while it is bootstrapping.
         """
-        candidate = Connections(self._connect, self.sleep, self._slots, url, seconds)
+        candidate = Connections(self._connect, self.sleep, url, seconds)
         try:
             response = await candidate.send(HttpRequest("GET", "/stats"))
         except RequestRefused as refused:
@@ -445,6 +441,10 @@ class Connections:
         status, headers = await connection.read_head()
         chunks = [] if status == 204 else [chunk async for chunk in connection.read_body(headers)]
         return HttpResponse(status, headers, b"".join(chunks), connection.url)
+
+    def _report_warnings(self, headers: Mapping[str, str]) -> None:
+        for text in parse_warnings(headers.get("warning", "")):
+            self._on_warning(text)
 
     def _not_reachable(self, reason: OSError) -> NotReachable:
         return NotReachable(f"no node answers at {self._url}: {reason.strerror or reason}")

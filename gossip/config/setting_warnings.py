@@ -80,7 +80,7 @@ def _find_unexpanded(settings: Settings) -> Iterator[str]:
 
 
 def _find_confused_addresses(settings: Settings) -> Iterator[str]:
-    """Yields a warning for each address that belongs into another setting."""
+    """Yields a warning for each address that belongs in another setting."""
     for host in sorted({"0.0.0.0", "::"}.intersection(settings.client_hosts)):  # noqa: S104
         yield f"CLIENT_HOSTS={host} has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"
     protocols = {**_USUAL_COMMAND_PORTS, settings.redis_port: "Redis", settings.memcached_port: "memcached"}

@@ -343,7 +343,7 @@ class Settings:
     tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),
         "Maximum lifetime of a deleted key's tombstone, which keeps older values from returning")
     max_connections: int = _setting("512", _count_type("connections", 1, 100_000),
-        "Connection limit of each client port and bind address; if not set, 1024 for Redis and memcached")
+        "Connections that each client port keeps open at each bind address; if not set, 1024 for Redis and memcached")
     # Below MAX_CONNECTIONS, so that connections stay free for other requests.
     max_watchers: int = _setting("256", _count_type("watchers", 0, 100_000),
         "Maximum number of HTTP watchers and HTTP subscribers, out of MAX_CONNECTIONS")
@@ -355,7 +355,7 @@ class Settings:
     max_fields: int = _setting("100", _count_type("headers", 1, 10_000),
         "Maximum number of headers in an HTTP request; more get 431")
     # Longer than the 60 s of common proxies, so that the proxy closes first.
-    idle_seconds: float = _setting("75", _duration_type(0.1, 86400), "Idle timeout of HTTP client connections")
+    idle_seconds: float = _setting("75", _duration_type(0.1, 86400), "Idle timeout of used HTTP client connections")
     request_seconds: float = _setting("10", _duration_type(0.1, 3600),
         "Timeout for each step of a client's request: sending headers, sending the body, reading the response")
     stop_seconds: float = _setting("25", _duration_type(1, 3600),

@@ -1,7 +1,7 @@
 """The container's CPU limit: reads it from the cgroup, and notices when it throttles the node.
 
-Writes wait for the acks of all pods, so one throttled node looks like a slow network to the whole cluster. This is no
-limit of `near_limit`, because each copy of the map reaches it, and a rollout must not fire an alert.
+Writes wait for the acks of all pods, so one throttled node looks like a slow network to the whole cluster. `near_limit`
+doesn't track the limit, because each bootstrap reaches it, and a rollout must not fire an alert.
 """
 
 import logging
@@ -15,7 +15,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.container import cgroup
 
 _NOTICEABLE_SECONDS = 0.25
-"""Throttled time between two checks from which clients notice it."""
+"""The least throttled seconds between two checks that count as throttling. Clients don't notice less."""
 
 log = logging.getLogger("gossipcar.limits")
 

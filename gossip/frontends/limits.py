@@ -48,7 +48,7 @@ def client_limits(settings: Settings) -> Limits:
         fields=settings.max_fields,
         idle_seconds=settings.idle_seconds,
         request_seconds=settings.request_seconds,
-        has_settings=True,
+        is_configurable=True,
     )
 
 

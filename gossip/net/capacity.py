@@ -1,13 +1,15 @@
-"""The connection limit of a server: whether a new client is accepted, waits or is rejected, and who makes room for it.
+"""The connection limit of a server: whether a new client is accepted, waits or is rejected, and which connection ends.
 
-Closing an idle connection can lose a request that the client sends at that very moment. So a server that queues
-clients (`Limits.queues_clients`) takes these steps, each only if the one before is not enough:
+Evicting an idle connection can lose a request that its client sends at that very moment. *Retiring* a connection loses
+none: its next response has `Connection: close`. So a server that queues clients (`Limits.queues_clients`) takes these
+steps, each only if the one before is not enough:
 
-1. It accepts a few *overflow* connections beyond its limit. While it has any, it is *crowded*, and each response
-   announces the end of its connection. So idle connections never fill the overflow.
+1. It accepts a few *overflow* connections beyond its limit, and retires them at once. So they never stay idle, and the
+   clients with older connections don't notice a burst.
 2. Further clients wait in the listen backlog. That takes none of the container's memory, whatever they have sent.
-3. If long requests hold the overflow, it closes the connection that has been idle for longest.
-4. If no request has ended for `Limits.request_seconds`, it rejects new clients.
+3. If long requests hold the overflow, it evicts the connection that has been idle for longest.
+4. If none is idle, it retires connections that are in use.
+5. If no connection has ended by itself for `Limits.request_seconds`, it rejects new clients.
 
 A server that doesn't queue rejects at once. If it has no idle timeout, it tries step 3 first.
 """
@@ -27,11 +29,11 @@ from gossip.net.polling import MAX_SOCKETS
 _OVERFLOW_FRACTION = 1 / 16
 """The number of overflow connections, as a fraction of the limit."""
 
-_STALL_SECONDS = 0.25
-"""Seconds without room after which a server that queues clients closes idle connections."""
+_EVICT_AFTER_SECONDS, _RETIRE_AFTER_SECONDS = 0.25, 2.0
+"""Seconds at the limit after which a server that queues clients takes steps 3 and 4."""
 
 _MIN_IDLE_SECONDS = 1.0
-"""Idle seconds before a connection may be closed for a new one. A connection in use is likely to have its next request
+"""Idle seconds before a connection may be evicted. A connection in use is likely to have its next request
 in flight."""
 
 
@@ -42,6 +44,8 @@ class Verdict(Enum):
     REPLACE = auto()
     """The client is accepted in place of an idle connection."""
     WAIT = auto()
+    STARVE = auto()
+    """The client has waited for long, so a connection that is in use must be retired."""
     REJECT = auto()
 
 
@@ -51,7 +55,7 @@ class Capacity:
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
         self._max_open = max_open(limits)
-        self._had_room_at: MonotonicSeconds = time.monotonic()
+        self._last_accept: MonotonicSeconds = time.monotonic()
         """When a client was last accepted without replacing another."""
 
     def decide(
@@ -67,14 +71,15 @@ class Capacity:
             # A client that has its last response may be slow to close its side, for example in a burst of its own.
             finished = [each for each in polled if each.lingering and each.socket in accepted and not each.has_input()]
         if len(accepted) - len(finished) < self._max_open:
-            self._had_room_at = now
+            self._last_accept = now
             return Verdict.ACCEPT, finished
-        full_seconds = now - self._had_room_at
-        may_replace = full_seconds >= _STALL_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
-        if may_replace and (idle := self._longest_idle(polled, now)):
+        full_seconds = now - self._last_accept
+        may_evict = full_seconds >= _EVICT_AFTER_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
+        if may_evict and (idle := self._longest_idle(polled, now)):
             return Verdict.REPLACE, [idle]
-        may_wait = limits.queues_clients and full_seconds < limits.request_seconds
-        return Verdict.WAIT if may_wait else Verdict.REJECT, []
+        if not limits.queues_clients or full_seconds >= limits.request_seconds:
+            return Verdict.REJECT, []
+        return Verdict.WAIT if full_seconds < _RETIRE_AFTER_SECONDS else Verdict.STARVE, []
 
     def _longest_idle(self, polled: Iterable[ClientConnection], now: MonotonicSeconds) -> ClientConnection | None:
         """Returns the connection that has been idle for longest; None if each may have a request in flight."""
@@ -100,15 +105,15 @@ def max_rejected(limits: Limits) -> int:
     return min(limits.connections, MAX_SOCKETS // 16)
 
 
-def pollable(limits: Limits) -> Limits:
-    """Returns `limits` with no more connections than the system's selector can poll, beside overflow and rejected."""
+def cap_to_selector(limits: Limits) -> Limits:
+    """Returns `limits` with so few connections that they, the overflow and the rejected ones fit in one selector."""
     return limits._replace(connections=min(limits.connections, MAX_SOCKETS * 7 // 8))
 
 
 def defer_accept(listener: socket.socket, seconds: float) -> None:
-    """Has Linux hold a new connection back until its first bytes arrive, for at least `seconds`.
+    """Sets TCP_DEFER_ACCEPT, with which Linux reports a connection only when data arrives, or after `seconds` or more.
 
-    Spare connections that a client's pool has opened and never used then take no room.
+    Spare connections that a client's pool has opened and never used then don't count against the limit.
     """
     with suppress(AttributeError, OSError):
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, math.ceil(seconds))

@@ -30,7 +30,6 @@ class Host(Protocol):
     requests: RequestMetrics
     memory_budgets: MemoryBudgets
     stopping: bool
-    is_crowded: bool
 
     def notify(self, connection: "ClientConnection") -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
@@ -75,6 +74,12 @@ class ClientConnection(ABC):
         self.lingering = False
         """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
         discarded."""
+        self.is_retired = False
+        """Whether the server needs the connection's place for another client. HTTP then closes it after a response."""
+
+    def retire(self) -> None:
+        """Sets `is_retired`."""
+        self.is_retired = True
 
     @property
     @abstractmethod

@@ -52,12 +52,12 @@ class Limits(NamedTuple):
     drain_seconds: float = 2.0
     """Seconds for which a lingering close reads and discards the client's input. Many clients, such as nginx, read
     the response only after sending their whole request."""
-    has_settings: bool = False
+    is_configurable: bool = False
     """Whether the node's settings choose these limits. Those of the peer port and the health port are fixed."""
 
-    def or_raise(self, setting: str) -> str:
+    def setting_hint(self, setting: str) -> str:
         """Returns the end of an error message that names the setting for a limit; empty if the limit is fixed."""
-        return f", or raise {setting}" if self.has_settings else ""
+        return f", or raise {setting}" if self.is_configurable else ""
 
 
 SMALL_BODY_BYTES = 64 * 1024

@@ -107,7 +107,7 @@ def _open_unless_served(host: str, port: int, make: Callable[[str, int], S]) -> 
 def _is_served(host: str, port: int) -> bool:
     """Returns whether a server accepts connections at this address, or for a wildcard address, on loopback."""
     for address in _LOOPBACKS.get(host, (host,)):
-        # With this source address, no connection is tried if the address belongs to another machine.
+        # Binding the source to `address` fails unless it is local, so the probe stays on this machine.
         with suppress(OSError), socket.create_connection((address, port), _PROBE_SECONDS, (address, 0)):
             return True
     return False

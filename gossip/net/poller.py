@@ -35,7 +35,7 @@ class Poller:
         self._waker_number = self._waker.fileno()
         self._listener = listener.fileno()
         self._pause_seconds: float | None = None
-        """Set if the next poll leaves out the listening socket: the most seconds that this poll takes."""
+        """The timeout of the next poll while accepting is paused; otherwise None."""
         self._connections: dict[int, ClientConnection] = {}
         self._selector = new_selector()
         self._selector.register(self._waker.fileno(), READ)

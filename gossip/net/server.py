@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 from gossip.net.blocking import blocking_allowed
-from gossip.net.capacity import Capacity, Verdict, defer_accept, max_rejected, pollable
+from gossip.net.capacity import Capacity, Verdict, cap_to_selector, defer_accept, max_rejected
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
@@ -33,7 +33,7 @@ _SWEEP_SECONDS = 0.5
 """Seconds between the event loop's sweeps for connections that have timed out."""
 
 _RETRY_SECONDS = 0.01
-"""Seconds after which a full server looks for room again. A worker thread that closes a connection wakes nobody."""
+"""Seconds between attempts to accept at the limit. A close on a worker thread doesn't wake the event loop."""
 
 _MAX_IDLE_THREADS = 32
 _IDLE_THREAD_SECONDS = 5.0
@@ -66,13 +66,11 @@ class Server(socketserver.ThreadingTCPServer):
         `requests` counts the responses. `memory_budgets` are those of another server, to share them. The event loop
         calls `before_serving` after each poll, before it serves any connection; it must not block.
         """
-        self.limits = pollable(limits)
+        self.limits = cap_to_selector(limits)
         self._capacity = Capacity(self.limits)
         self.requests = requests or RequestMetrics()
         self.memory_budgets = memory_budgets or MemoryBudgets(limits.large_bytes, limits.client_bytes)
         self.stopping = False
-        self.is_crowded = False
-        """Whether more connections are open than may stay open, so that each response ends its connection."""
         self._before_serving = before_serving
         files = open_files_limit()
         self._first_spare = max(files / 2, files - limits.spare_files)
@@ -180,7 +178,7 @@ class Server(socketserver.ThreadingTCPServer):
         """Handles the requests of all ready connections, then flushes all their responses.
 
         Batching the flushes raises throughput, because clients that wake up one by one are slower to send their next
-        request. A None item accepts a new connection. That comes last, because it may close others to make room.
+        request. A None item accepts a new connection. That comes last, because it may evict others.
         """
         served = []
         has_new_client = False
@@ -224,12 +222,14 @@ class Server(socketserver.ThreadingTCPServer):
         verdict, to_close = self._capacity.decide(self._connections, self._poller.connections)
         for connection in to_close:
             self._close(connection)
-        if verdict is Verdict.WAIT:
+        if verdict is Verdict.STARVE:
+            self._retire_one()
+        if verdict in (Verdict.WAIT, Verdict.STARVE):
             self._poller.pause_accepting(_RETRY_SECONDS)
             return
         limit = {"limit": self.limits.connections}
         if verdict is Verdict.REPLACE:
-            log.warning("idle connections are closed to make room, because there are too many", extra=limit)
+            log.warning("idle connections are closed, because there are too many", extra=limit)
         elif verdict is Verdict.REJECT:
             log.warning("connections are rejected, because there are too many", extra=limit)
         try:
@@ -251,10 +251,15 @@ class Server(socketserver.ThreadingTCPServer):
         else:
             self._add(connection)
 
+    def _retire_one(self) -> None:
+        if connection := next((each for each in self._poller.connections if not each.is_retired), None):
+            connection.retire()
+
     def _add(self, connection: ClientConnection) -> None:
         with self._lock:
             self._connections[connection.socket] = connection
-            self.is_crowded = len(self._connections) > self.limits.connections
+        if len(self._connections) > self.limits.connections:
+            connection.retire()
         if self._tls:
             self.serve_in_thread(connection)
         else:
@@ -328,7 +333,6 @@ class Server(socketserver.ThreadingTCPServer):
         """Closes a connection that is not registered with the poller. Thread-safe."""
         with self._lock:
             self._connections.pop(connection.socket, None)
-            self.is_crowded = len(self._connections) > self.limits.connections
         try:
             connection.on_close()
         except Exception:  # a failing `on_close` hook must not end the event loop

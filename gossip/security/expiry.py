@@ -32,7 +32,7 @@ class Expiry(NamedTuple):
         end = self.certificate.not_after
         date = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(end // MICROS))
         if self.now > end:
-            return f"{name} has expired at {date}, so peers refuse this node: {self.limit.remedy}"
+            return f"{name} expired at {date}, so peers refuse this node: {self.limit.remedy}"
         return f"{name} expires at {date}, and peers will then refuse this node: {self.limit.remedy}"
 
 

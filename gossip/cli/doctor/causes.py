@@ -46,23 +46,24 @@ def check_wait_numbers(own: Mapping[str, str], peers: int) -> Iterator[Finding]:
 
 
 def is_throttled(stats: Mapping[str, str]) -> bool:
-    """Returns whether a node has a CPU limit that has throttled it since its start."""
-    return bool(stats.get("cpuLimit")) and _number(stats.get("cpuThrottledSecs", "")) >= _THROTTLED_SECONDS
+    """Returns whether a node has a CPU limit that has throttled it, most recently within an hour."""
+    seconds, ago = _number(stats.get("cpuThrottledSecs", "")), _number(stats.get("cpuThrottledSecsAgo", ""))
+    return bool(stats.get("cpuLimit")) and seconds >= _THROTTLED_SECONDS and ago < REMEMBER_SECONDS
 
 
 def check_cpu(node: str, stats: Mapping[str, str]) -> Iterator[Finding]:
     """Yields a warning if its CPU limit has throttled the `node` within an hour; otherwise the local node's limit."""
     if not (limit := stats.get("cpuLimit")):
         return
-    seconds, ago = _number(stats.get("cpuThrottledSecs", "")), _number(stats.get("cpuThrottledSecsAgo", ""))
-    if is_throttled(stats) and ago < REMEMBER_SECONDS:
+    if is_throttled(stats):
+        seconds, ago = _number(stats["cpuThrottledSecs"]), _number(stats.get("cpuThrottledSecsAgo", ""))
         yield warning(
             "CPU",
             f"the CPU limit of {limit} has throttled {node} for {seconds:,.0f} s since it started, most recently "
             f"{ago:,.0f} s ago, which delays the writes of all pods: remove the limit, or raise it",
         )
     elif node == HERE:
-        yield ok("CPU", f"the limit is {limit}; it has hardly throttled {node} within an hour")
+        yield ok("CPU", f"the limit is {limit}; no significant throttling in the last hour")
 
 
 def _number(text: str) -> float:

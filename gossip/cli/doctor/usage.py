@@ -41,7 +41,7 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
 
 
 def check_near_limits(stat: str) -> Iterator[Finding]:
-    """Yields a warning for each item of the statistic `nearLimits`, except those that have a better line."""
+    """Yields a warning for each item of the statistic `nearLimits`, except `_REPORTED_ELSEWHERE`."""
     limits = {limit.label: limit for limit in Limit}
     for item in filter(None, stat.split(",")):
         label, _, ratio = item.partition(":")

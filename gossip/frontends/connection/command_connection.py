@@ -134,8 +134,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         self._read_at = 0.0
         """Monotonic time at which the parser last got input."""
         self._next_started = 0.0
-        """`Call.started` of the next command: when its first bytes were read. Behind another command, that is taken to
-        be the last read before the other one ran."""
+        """`Call.started` of the next command: when its first bytes were read. For a pipelined command, that is
+        taken to be the last read before its predecessor ran."""
 
     def _on(self, event: Event) -> None:
         self._state = TRANSITIONS[self._state].get(event, self._state)

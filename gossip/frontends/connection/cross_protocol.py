@@ -2,7 +2,7 @@
 
 import re
 
-USE_OTHER_PORT = "use CLIENT_PORT, or in PEERS, use PEER_PORT"
+USE_OTHER_PORT = "HTTP clients need CLIENT_PORT, and PEERS must list each node's PEER_PORT"
 """The remedy for an HTTP request at the Redis or memcached port. Nodes speak HTTP to each other, too."""
 
 _ANY_REQUEST_LINE = re.compile(rb"[A-Z]+ .*HTTP/[0-9.]+", re.DOTALL)

@@ -158,7 +158,7 @@ class Replies:
         self._tally = tally
 
     def record_latencies(self) -> None:
-        """Ends the latencies of the commands that a worker thread has answered. An event loop does so for its own."""
+        """Records the latencies of the commands that this worker thread has answered. Not for an event loop."""
         self._tally.time(self._tally.timed_at)
 
     def count_input(self, size: int) -> None:

@@ -10,6 +10,7 @@ requests of a shape.
 
 import re
 from collections.abc import Collection, Iterator, Sequence
+from functools import lru_cache
 from itertools import chain, islice
 from typing import NamedTuple
 from urllib.parse import quote
@@ -105,9 +106,11 @@ class QueryReviewer:
         known = "|".join("".join(f"{letter}[-_]*" for letter in fold(name)) for name in self._parameters)
         self._ignored = re.compile(rf"(?i)(?<![^&])(?:(?!(?:{known})=)([-.\w]+=)[^&]*|{_NUMBER}(?![^&]))".encode())
         """Matches a parameter whose name is no known one in any spelling, or a bare number. The group is `name=`."""
+        self._cached_advice = lru_cache(maxsize=16)(self._advise)
+        """A long head is reviewed for each request, and searching for a similar name would double its CPU."""
 
     def blank_ignored(self, query: bytes) -> bytes:
-        """Returns a query with the same review, but without what varies in cache busters: `_=17&0.8` gives `_=0&0`."""
+        """Returns the query with 0 for bare numbers and the values of unknown parameters. Its review is the same."""
         return self._ignored.sub(rb"\g<1>0", query)
 
     def review(self, head: RequestHead) -> Review | None:
@@ -192,7 +195,7 @@ class QueryReviewer:
         if parameter:
             valid = "json or format=text" if parameter is FORMAT else "<a valid value>"
             return _problem(f"{start}; write {parameter.name}={valid}")
-        if advice := self._advise(fold(ignored.name)[:40]):
+        if advice := self._cached_advice(fold(ignored.name)[:40]):
             return _problem(f"{start}; {advice}")
         advice = f"this route takes {', '.join(self._parameters)}"
         if ignored.value is not None:

@@ -47,7 +47,7 @@ from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
 from gossip.keyspace.effect import NONE
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
-from gossip.net.http.request_cache import Shapes
+from gossip.net.http.request_cache import ShapeRules
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.errors import WriteRefused
@@ -179,7 +179,7 @@ class Router:
             for method, target in methods.items()
             if target.reviewer
         }
-        self.shapes = Shapes(self._key_prefixes, blank_ignored)
+        self.shapes = ShapeRules(self._key_prefixes, blank_ignored)
         """For the request cache: the parts of a request target on which its endpoint doesn't depend."""
         paths = ", ".join(dict.fromkeys(route.path for route in routes))
         self._not_found = f"no such path on this port; use one of {paths}"
@@ -265,7 +265,7 @@ def _refuse_body(head: RequestHead) -> Endpoint | None:
 
 
 def _receiving_empty_body(endpoint: Endpoint) -> Endpoint:
-    """Returns an endpoint for which an empty chunked body is no body. Clients send one for an empty stream."""
+    """Returns an endpoint that also accepts an empty chunked body. Clients send one for an empty stream."""
 
     def answer(request: Request) -> Response:
         request.receive_if_empty()

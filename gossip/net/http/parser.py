@@ -84,7 +84,7 @@ def check_partial_head(received: bytes) -> None:
 
 def target_too_long(limits: Limits, limit: int, setting: str) -> HttpError:
     """Returns the 414 error for a request whose path and query exceed `limit` bytes, the value of `setting`."""
-    advice = f"send fewer or shorter keys{limits.or_raise(setting)}"
+    advice = f"send fewer or shorter keys{limits.setting_hint(setting)}"
     return HttpError(414, f"path and query are too long (limit {limit} bytes); {advice}", close=True)
 
 
@@ -111,7 +111,7 @@ def _parse_headers(block: bytes, minor: int, limits: Limits) -> tuple[Mapping[by
     lines = block[:-4].split(b"\r\n") if len(block) > 2 else []
     if len(lines) > limits.fields:
         _refuse_stray_breaks(block)
-        advice = f"send fewer{limits.or_raise('MAX_FIELDS')}"
+        advice = f"send fewer{limits.setting_hint('MAX_FIELDS')}"
         raise HttpError(431, f"too many headers (limit {limits.fields}); {advice}", close=True)
     is_cacheable = len(block) <= _MAX_CACHED_HEADERS_BYTES
     parse_field = _parse_field_cached if is_cacheable else _parse_field

@@ -310,7 +310,7 @@ class Reader:
 def _head_too_long(limits: Limits, head: bytes) -> HttpError:
     """Returns the error for a head of over `limits.head_bytes`: 414 if the request line alone has them, or else 431."""
     if b"\r\n" in head[: limits.head_bytes]:
-        advice = f"send fewer keys or headers{limits.or_raise('MAX_HEAD_BYTES')}"
+        advice = f"send fewer keys or headers{limits.setting_hint('MAX_HEAD_BYTES')}"
         message = f"request line and headers are too long (limit {limits.head_bytes} bytes); {advice}"
         return HttpError(431, message, close=True)
     if limits.target_bytes < limits.head_bytes:
@@ -320,5 +320,5 @@ def _head_too_long(limits: Limits, head: bytes) -> HttpError:
 
 def request_timeout(limits: Limits, part: str) -> HttpError:
     """Returns the 408 error for a request whose `part`, "headers" or "body", did not arrive within the time limit."""
-    advice = f"send it faster{limits.or_raise('REQUEST_SECONDS')}"
+    advice = f"send it faster{limits.setting_hint('REQUEST_SECONDS')}"
     return HttpError(408, f"the {part} didn't arrive in time; {advice}", close=True)

@@ -35,7 +35,7 @@ _BLANK_LINE = b"\r\nx-:"
 _blank_keys = re.compile(rb"(?<![^&])k=[^&]*").sub
 
 
-class Shapes(NamedTuple):
+class ShapeRules(NamedTuple):
     """The parts of a request target that a router doesn't depend on, besides the values of `k`."""
 
     key_prefixes: Iterable[bytes] = ()
@@ -74,7 +74,7 @@ _Heads = dict[bytes, RoutedHead]
 class RequestCache:
     """Parses and routes request heads. Thread-safe."""
 
-    def __init__(self, route: Router, limits: Limits, get_version: Callable[[], object], shapes: Shapes) -> None:
+    def __init__(self, route: Router, limits: Limits, get_version: Callable[[], object], shapes: ShapeRules) -> None:
         """`get_version` returns the state that `route` depends on besides the head, such as the valid tokens."""
         self._route = route
         self._limits = limits

@@ -10,7 +10,7 @@ from http.server import ThreadingHTTPServer
 
 from gossip.net.http.connection import Connection
 from gossip.net.http.request import Router
-from gossip.net.http.request_cache import RequestCache, Shapes
+from gossip.net.http.request_cache import RequestCache, ShapeRules
 from gossip.net.limits import Limits, MemoryBudgets
 from gossip.net.server import ConnectionClass, Server
 from gossip.net.tls import ServerTls
@@ -30,7 +30,7 @@ class HttpServer(Server, ThreadingHTTPServer):
         connection_class: ConnectionClass = Connection,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
-        shapes: Shapes = Shapes(),  # noqa: B008 - immutable
+        shapes: ShapeRules = ShapeRules(),  # noqa: B008 - immutable
         memory_budgets: MemoryBudgets | None = None,
         before_serving: Callable[[], object] = lambda: None,
     ) -> None:

@@ -140,3 +140,16 @@ def test_one_task_computes_a_missing_value_for_all() -> None:
     with RunningNode() as node:
         asyncio.run(main(node.url))
     assert len(calls) == 1
+
+
+def test_keep_does_not_wait_behind_other_calls() -> None:
+    async def use(client: AsyncClient) -> None:
+        # The node has no peer that could ack, so each of these writes holds its turn for 30 s.
+        slow = asyncio.gather(*(client.put("a", "1", wait=1, wait_timeout=30) for _ in range(100)))
+        async with client.keep("presence/ann", "online", ttl=60):
+            assert node.get("presence/ann") == b"presence/ann=online\n"
+        assert not slow.done()
+        slow.cancel()
+
+    with RunningNode() as node:
+        asyncio.run(use(AsyncClient(node.url, timeout=60)))

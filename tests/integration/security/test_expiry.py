@@ -81,8 +81,7 @@ def test_warnings_name_the_date(expiries, caplog) -> None:
     ca = issue("ca", 0, 40)
     found = expiries(36, [issue("node", 0, 30, ca)], [ca])
     assert [expiry.warning for expiry in found] == [
-        "this node's certificate has expired at 2049-12-31 00:00:00 UTC, so peers refuse this node: renew "
-        "PEER_TLS_CERT",
+        "this node's certificate expired at 2049-12-31 00:00:00 UTC, so peers refuse this node: renew PEER_TLS_CERT",
         "a CA of this node's certificate expires at 2050-01-10 00:00:00 UTC, and peers will then refuse this node: "
         "renew the CA in PEER_TLS_CA, then PEER_TLS_CERT",
     ]

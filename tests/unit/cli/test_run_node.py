@@ -62,6 +62,7 @@ def keep_signal_handlers() -> Iterator[None]:
             {},
             "unrecognized arguments: --peer-secret ...; did you mean --peer-secret-file or --peer-secret-mode?",
         ),
+        (["--auth-token", "/"], {}, "unrecognized arguments: --auth-token ...; see --help"),
         (["--peer-secret-file", "new", "old", "older"], {}, "unrecognized arguments: ...; see --help"),
         (["--token-file=sesame"], {}, "unrecognized arguments: --token-file ...; did you mean --client-token-file?"),
         (["--peer-secret-file", __file__, "start"], {}, "unrecognized arguments: start; see --help"),

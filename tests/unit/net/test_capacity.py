@@ -82,7 +82,7 @@ def test_burst_is_served_although_its_clients_close_nothing(stack: ExitStack) ->
 
 
 @pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["event loop", "worker"])
-def test_crowded_port_answers_a_whole_pipeline_before_it_closes(endpoint, stack: ExitStack) -> None:
+def test_overflow_connection_is_closed_only_after_its_whole_pipeline(endpoint, stack: ExitStack) -> None:
     with serving(endpoint, LIMITS) as server:
         idle(server, stack), idle(server, stack)
         responses = talk(server, GET * 700)  # more than one read
@@ -90,13 +90,28 @@ def test_crowded_port_answers_a_whole_pipeline_before_it_closes(endpoint, stack:
 
 
 @pytest.mark.usefixtures("process_clock")
-def test_connection_in_use_gives_way_after_its_response(stack: ExitStack) -> None:
+def test_older_connections_stay_open_during_a_burst(stack: ExitStack) -> None:
     with serving(limits=LIMITS) as server:
-        active, _ = idle(server, stack), idle(server, stack)
-        opened(server, stack, PUT[:-1])
+        older, _ = idle(server, stack), idle(server, stack)
+        opened(server, stack, PUT[:-1]), waiting(server, stack)
+        assert [is_served(older) for _ in range(3)] == [True] * 3
+
+
+@pytest.mark.slow
+def test_connection_in_use_gives_way_after_a_response(stack: ExitStack, process_clock: FakeMonotonicClock) -> None:
+    with serving(limits=LIMITS) as server:
+        active = idle(server, stack)
+        opened(server, stack, PUT[:-1]), opened(server, stack, PUT[:-1])
         newcomer = waiting(server, stack)
-        active.sendall(GET)
-        assert b"\r\nConnection: close\r\n" in receive_all(active)
+
+        def is_closed_after_its_response() -> bool:
+            process_clock.now += 0.25
+            active.sendall(GET)
+            response = active.recv(1000)
+            assert statuses(response) == [200]
+            return b"\r\nConnection: close\r\n" in response
+
+        wait_until(is_closed_after_its_response, pause=0.01)
         assert statuses(newcomer.recv(1000)) == [200]
 
 

@@ -25,7 +25,7 @@ def asks_for_json(head: RequestHead) -> bool:
 def wants_json(accept: bytes) -> bool:
     """Returns whether an Accept header asks for JSON (RFC 9110, section 12.5.1).
 
-    JSON counts even behind a type that the client prefers, because programs with such clients rely on getting it.
+    Any quality above 0 selects JSON, even if another type ranks higher, because released applications rely on that.
     """
     accept = accept.lower()
     if JSON.encode() not in accept:

@@ -97,7 +97,7 @@ def test_web_page_cannot_write(caplog: pytest.LogCaptureFixture) -> None:
     with serving() as redis:
         assert redis.talk(b"POST / HTTP/1.1\r\nHost: x\r\n\r\n" + encode("SET", "a", "1")) == b""
         assert redis.store.get(b"a") is None
-    assert "REDIS_PORT is not for HTTP or TLS; use CLIENT_PORT" in caplog.text
+    assert "REDIS_PORT is not for HTTP or TLS; HTTP clients need CLIENT_PORT" in caplog.text
 
 
 def test_client_needs_a_token() -> None:

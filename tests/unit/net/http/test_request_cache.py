@@ -12,7 +12,7 @@ from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.net.http.parser import parse_head
 from gossip.net.http.request import Request
-from gossip.net.http.request_cache import _BLANK_LINE, RequestCache, Shapes, _blank_tracing
+from gossip.net.http.request_cache import _BLANK_LINE, RequestCache, ShapeRules, _blank_tracing
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits
 from tests.support.fakes import text_of
@@ -26,7 +26,7 @@ def head_of(target, *lines, method="GET"):
 
 
 def cache_of(route=lambda head: echo, **limits):
-    return RequestCache(route, Limits(**limits), lambda: None, Shapes([b"/map/"]))
+    return RequestCache(route, Limits(**limits), lambda: None, ShapeRules([b"/map/"]))
 
 
 def look_up(cache, raw):
@@ -73,7 +73,7 @@ def test_decision_that_a_new_version_overtakes_is_not_cached():
         cache.refresh()
         return echo
 
-    cache = RequestCache(route, Limits(), lambda: version[0], Shapes())
+    cache = RequestCache(route, Limits(), lambda: version[0], ShapeRules())
     cache.refresh()
     for _ in range(3):
         look_up(cache, head_of("/map?k=a"))
