@@ -34,7 +34,6 @@ spec:
       labels:
         app.kubernetes.io/name: gossipcar-example
     spec:
-      terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       enableServiceLinks: false
       topologySpreadConstraints:

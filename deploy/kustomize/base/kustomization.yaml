@@ -1,4 +1,4 @@
-# The same objects as in k8s-deploy.yaml: an example application, to which the component adds the sidecar.
+# The example application of k8s-deploy.yaml, to which the component adds the sidecar.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 import requests
 
+from gossip.config.settings import load_settings
 from tests.support.margins import assert_below
 from tests.support.nodes import ROOT, RunningNode
 from tests.support.probes import MIB, peak_memory
@@ -18,9 +19,9 @@ BATCH = 1_000
 Names = list[str]
 
 
-MANIFEST = "".join(line for line in (ROOT / "k8s-deploy.yaml").read_text().splitlines(True) if line.lstrip()[:1] != "#")
-STORE_BYTES = int(re.findall(r'name: MAX_STORE_BYTES\s+value: "(\d+)"', MANIFEST)[0])
-LIMIT_MIB = int(re.findall(r"limits:\s+memory: (\d+)Mi", MANIFEST)[0])
+MANIFEST = (ROOT / "k8s-deploy.yaml").read_text()
+STORE_BYTES = load_settings({}, {}).max_store_bytes  # the manifest leaves it at its default
+LIMIT_MIB = int(re.findall(r"limits: \{memory: (\d+)Mi", MANIFEST)[0])
 
 
 def exchange(connection: socket.socket, commands: str, end: bytes, answers: int) -> None:

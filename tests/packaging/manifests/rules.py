@@ -101,12 +101,13 @@ def environment_is_valid(manifest: Manifest) -> Iterator[str]:
     service = manifest.service["metadata"]["name"]
     expected = {
         "MY_POD_IP": "10.0.0.1",
-        "MY_POD_NAME": "pod-1",
         # The node adds the cluster's domain, which is not always `cluster.local`.
         "SERVICE_DNS_NAME": f"{service}.shop.svc",
         # With the namespace, because the same manifest in two namespaces must make two clusters.
         "CLUSTER_NAME": f"shop/{service}",
     }
+    if "MY_POD_NAME" in manifest.environ:  # its default is the host name, which is the pod's name
+        expected["MY_POD_NAME"] = "pod-1"
     for name, value in expected.items():
         if manifest.environ.get(name) != value:
             yield f"{name} is {manifest.environ.get(name)}, but should be {value}"

@@ -10,6 +10,7 @@ import pytest
 import requests
 import yaml
 
+from gossip.config.settings import SETTINGS
 from tests.packaging.manifests.documented import EXAMPLE
 from tests.packaging.manifests.manifest import FIRST_MINOR, VERSIONS, Manifest, load, parse
 from tests.packaging.manifests.rules import RULES, violations
@@ -23,6 +24,10 @@ def test_manifest_is_valid_for_all_supported_versions() -> None:
     assert len(VERSIONS) >= 3
     assert load().schema_errors() == []
     assert violations(load()) == {}
+
+
+def test_manifest_sets_nothing_to_its_default() -> None:
+    assert not {(setting.name, setting.default) for setting in SETTINGS} & load().environ.items()
 
 
 def test_schemas_detect_mistakes() -> None:
@@ -52,7 +57,7 @@ VIOLATIONS: list[tuple[str, Change]] = [
     ("memory_limit_fits_a_full_map", lambda m: m.node["resources"]["limits"].update(memory="128Mi")),
     ("environment_is_valid", lambda m: m.node["env"].append({"name": "SERVICE_NAME", "value": "x"})),
     ("environment_is_valid", lambda m: m.node["env"].reverse()),
-    ("environment_is_valid", lambda m: m.node["env"][2].update(value="gossipcar-example.shop.svc.cluster.local.")),
+    ("environment_is_valid", lambda m: m.node["env"][1].update(value="gossipcar-example.shop.svc.cluster.local.")),
     ("service_links_are_off", lambda m: m.pod.pop("enableServiceLinks")),
     ("service_is_headless", lambda m: m.service["spec"].pop("clusterIP")),
     ("service_is_headless", lambda m: m.service["spec"].pop("publishNotReadyAddresses")),

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.config.settings import DEFAULT_HEALTH_PORT, load_settings
+from gossip.config.settings import DEFAULT_HEALTH_PORT, SETTINGS, load_settings
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, load, only, render
 from tests.packaging.manifests.network_policy import allows_ingress
 from tests.packaging.manifests.rules import violations
@@ -40,15 +40,19 @@ def test_every_overlay_is_tested() -> None:
     assert {folder for folder in folders if not folder.startswith("components/")} == set(OVERLAYS)
 
 
-def test_base_equals_k8s_deploy_yaml() -> None:
+def test_base_equals_k8s_deploy_yaml_with_its_defaults() -> None:
     def by_kind(documents: list[Document]) -> dict[str, Document]:
         return {document["kind"]: document for document in documents}
 
     base, single_file = render(KUSTOMIZE / "base").inline_service_name(), load()
-    assert base.environ == single_file.environ
+    defaults = {setting.name: setting.default for setting in SETTINGS if setting.name in base.environ}
+    names = {"MY_POD_NAME": "pod-1", "MY_SERVICE_NAME": "gossipcar-example"}
+    assert base.environ == defaults | names | single_file.environ
     assert base.environ["REDIS_PORT"] == "6379"
-    for manifest in (base, single_file):  # Kustomize puts the variables of later components first
-        manifest.node["env"].sort(key=lambda variable: variable["name"])
+    single_file.node["env"] = base.node["env"]
+    single_file.node["livenessProbe"] |= {"periodSeconds": 10, "failureThreshold": 3}
+    for port in (*single_file.node["ports"], *single_file.service["spec"]["ports"]):
+        port["protocol"] = "TCP"
     assert by_kind(base.documents) == by_kind(single_file.documents)
 
 

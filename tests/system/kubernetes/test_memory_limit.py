@@ -23,7 +23,7 @@ def test_pods_with_128_mebibytes_warn_and_survive_with_the_advised_setting(clust
     def trim(deployment: Document, store_bytes: str = "64Mi") -> None:
         node = deployment["spec"]["template"]["spec"]["initContainers"][0]
         node["resources"] = {"limits": {"memory": "128Mi"}}
-        next(variable for variable in node["env"] if variable["name"] == "MAX_STORE_BYTES")["value"] = store_bytes
+        node["env"].append({"name": "MAX_STORE_BYTES", "value": store_bytes})
 
     def command(pod: str, name: str) -> str:
         return application.run("exec", pod, "-c", "gossipcar", "--", "python", "gossipcar.py", name)

@@ -1,4 +1,4 @@
-# Added to each pod. Comments in k8s-deploy.yaml, which has the same lines, explain them.
+# Added to each pod. k8s-deploy.yaml has the reasons for these lines, and leaves out those that are defaults.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
