@@ -20,7 +20,8 @@ def test_check_and_import_with_a_user_and_a_private_ca(engine: Engine, image: st
     gossipcar = "docker exec -i sidecar python gossipcar.py"
     with subprocess.Popen([*engine.inside, program("redis-server"), *options], stdout=subprocess.DEVNULL) as redis:
         try:
-            hardened = "--read-only --cap-drop ALL --memory 448m"
+            # No --memory: on cgroup v2, an engine that itself runs in a container can't set a limit.
+            hardened = "--read-only --cap-drop ALL"
             engine.run(f"docker run --rm -d --name sidecar --add-host gossipcar:{DNS_ADDRESS} {hardened} {image}")
             write = f"{program('redis-cli')} -h {DNS_ADDRESS} SET session ann EX 3600"
             wait_until(lambda: engine.attempt(write).stdout == "OK\n", what="Redis")
