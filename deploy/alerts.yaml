@@ -1,25 +1,26 @@
 # Alerting rules for Prometheus. Each `runbook_url` names the heading in docs/runbook.md that says what to do. To make
 # these paths links in your notifications, put the web address of your clone of the repository before `docs/`.
+#
+# The labels `namespace`, `job` and `gossipcar` together identify a map; docs/monitoring.md shows how to set them.
 groups:
   - name: gossipcar
     rules:
       - alert: GossipcarMapEmptied
-        # The fullest node counts, because new nodes are empty until they have copied the map. If one job of your
-        # Prometheus has several maps in a namespace, add a label that tells them apart. The part after `unless` leaves
-        # out a drop that a node has seen itself, even if it has been replaced since: keys expire, and applications
-        # flush their caches.
+        # The fullest node counts, because new nodes are empty until they have copied the map. The part after `unless`
+        # leaves out a drop that a node has seen itself, even if it has been replaced since: keys expire, and
+        # applications flush their caches.
         expr: |
-          max by (namespace, job) (gossipcar_store_entries - gossipcar_store_tombstones)
-            < 0.1 * max by (namespace, job) (
+          max by (namespace, job, gossipcar) (gossipcar_store_entries - gossipcar_store_tombstones)
+            < 0.1 * max by (namespace, job, gossipcar) (
               max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
             )
-          unless on (namespace, job) (
+          unless on (namespace, job, gossipcar) (
             max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
-              > on (namespace, job) group_left () 0.1 * max by (namespace, job) (
+              > on (namespace, job, gossipcar) group_left () 0.1 * max by (namespace, job, gossipcar) (
                 max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
               )
             and last_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
-              < on (namespace, job) group_left () 0.1 * max by (namespace, job) (
+              < on (namespace, job, gossipcar) group_left () 0.1 * max by (namespace, job, gossipcar) (
                 max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
               )
             unless changes(process_start_time_seconds[1h]) > 0
@@ -28,7 +29,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The map of {{ $labels.job }} has only {{ $value }} keys left"
+          summary: >-
+            The map of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            has only {{ $value }} keys left
           description: More than nine tenths of its keys have gone from all nodes within an hour.
           runbook_url: docs/runbook.md#gossipcarmapemptied
       - alert: GossipcarNotAgreeing
@@ -46,8 +49,12 @@ groups:
           description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
           runbook_url: docs/runbook.md#gossipcarnotagreeing
       - alert: GossipcarNoPeers
-        # Nodes sync once per GOSSIP_INTERVAL. If you set it to 30 s or more, raise the 60.
-        expr: gossipcar_last_exchange_age_seconds > 60
+        # Nodes sync once per GOSSIP_INTERVAL. If you set it to 30 s or more, raise the 60. A node's first sync is
+        # its copy of the map, which GossipcarWaitingForMap covers. The last line finds a copy in releases before 0.9.
+        expr: |
+          gossipcar_last_exchange_age_seconds > 60
+            unless gossipcar_bootstrapping == 1
+            unless (gossipcar_last_exchange_age_seconds == +Inf and increase(gossipcar_entries_received_total[2m]) > 0)
         for: 2m
         labels:
           severity: critical
@@ -79,6 +86,17 @@ groups:
           summary: "{{ $labels.instance }} has started without the map of its peers"
           description: Pause the rollout, if one is running. The map is lost when the last old pod stops.
           runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
+      - alert: GossipcarWaitingForMap
+        # A copy that advances counts, too, because the startup probe ends it after nine minutes. The last value
+        # bridges the restart that follows, and `up` ends the alert with the pod.
+        expr: last_over_time(gossipcar_bootstrapping[10m]) == 1 and on (job, instance, pod) up
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting for the map for over five minutes"
+          description: Its application can't start, so a rollout stalls. Its log names the cause. Keep the old pods.
+          runbook_url: docs/runbook.md#gossipcarwaitingformap
       - alert: GossipcarStoreNearlyFull
         expr: |
           (gossipcar_store_bytes - gossipcar_cache_bytes - (gossipcar_store_tombstone_bytes or 0 * gossipcar_store_bytes))
@@ -108,14 +126,14 @@ groups:
         # A full map evicts, and no error tells the clients. So this warns from 80 percent if eviction is about to
         # begin, or if values that can't be evicted hold over a quarter of the map. A full cache alone is healthy.
         expr: |
-          max by (namespace, job) (gossipcar_store_fill_ratio and gossipcar_cache_entries > 0) > 0.8
+          max by (namespace, job, gossipcar) (gossipcar_store_fill_ratio and gossipcar_cache_entries > 0) > 0.8
           and (
-            sum by (namespace, job) (increase(gossipcar_cache_evictions_total[1d])) == 0
-            or max by (namespace, job) (
+            sum by (namespace, job, gossipcar) (increase(gossipcar_cache_evictions_total[1d])) == 0
+            or max by (namespace, job, gossipcar) (
               (gossipcar_store_bytes - gossipcar_store_tombstone_bytes - gossipcar_cache_bytes)
                 / gossipcar_store_limit_bytes
             ) > 0.25
-            or max by (namespace, job) (
+            or max by (namespace, job, gossipcar) (
               (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
                 / gossipcar_store_limit_entries
             ) > 0.25
@@ -124,7 +142,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The map of {{ $labels.job }} is {{ $value | humanizePercentage }} full, with sessions at risk"
+          summary: >-
+            The map of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            is {{ $value | humanizePercentage }} full, with sessions at risk
           description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
           runbook_url: docs/runbook.md#gossipcarsessionsatrisk
       - alert: GossipcarSessionsDropped
@@ -139,13 +159,16 @@ groups:
           description: If clients of Redis or memcached keep sessions in the map, users are logged out.
           runbook_url: docs/runbook.md#gossipcarsessionsdropped
       - alert: GossipcarNearLimit
-        # A node reports a use for an hour, so one use is enough to fire the alert.
-        expr: max by (namespace, job, limit) (gossipcar_near_limit_ratio) > 0
+        # A node reports a use for an hour, so one use is enough to fire the alert. The lifetimes of the certificate
+        # and of its CA are limits, too.
+        expr: max by (namespace, job, gossipcar, limit) (gossipcar_near_limit_ratio) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} has reached {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}"
-          description: At 100 percent, clients get errors or wait, or pods run out of memory. The doctor says what to do.
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            has reached {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}
+          description: At 100 percent, clients get errors, memory runs out, or a certificate expires. Run the doctor.
           runbook_url: docs/runbook.md#gossipcarnearlimit
       - alert: GossipcarClockOff
         expr: gossipcar_clock_offset_seconds > gossipcar_clock_offset_limit_seconds / 2
@@ -160,23 +183,28 @@ groups:
         # A series appears at the first refusal, which `increase` doesn't see; `unless` finds new series. If a client
         # only probes for a command and works without it, silence the alert for that command.
         expr: |
-          sum by (namespace, job, protocol, command) (
+          sum by (namespace, job, gossipcar, protocol, command) (
             increase(gossipcar_commands_refused_total[15m]) > 0
               or (gossipcar_commands_refused_total unless gossipcar_commands_refused_total offset 15m)
           )
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} refuses the {{ $labels.protocol }} command {{ $labels.command }}"
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            refuses the {{ $labels.protocol }} command {{ $labels.command }}
           description: Client libraries may swallow the error, so a lock or a rate limit may not work.
           runbook_url: docs/runbook.md#gossipcarcommandsrefused
       - alert: GossipcarAtomicCommandsFailing
         # A few failures are normal while a pod crashes or hangs, so the alert waits for failures that go on.
-        expr: sum by (namespace, job, outcome) (increase(gossipcar_atomic_commands_total{outcome!="ok"}[5m])) > 0
+        expr: |
+          sum by (namespace, job, gossipcar, outcome) (increase(gossipcar_atomic_commands_total{outcome!="ok"}[5m])) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "Atomic commands of {{ $labels.job }} keep failing with the outcome {{ $labels.outcome }}"
+          summary: >-
+            Atomic commands of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            keep failing with the outcome {{ $labels.outcome }}
           description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
           runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing

@@ -90,6 +90,26 @@ tests:
               summary: "The map of restarted has only 5 keys left"
               description: More than nine tenths of its keys have gone from all nodes within an hour.
               runbook_url: docs/runbook.md#gossipcarmapemptied
+  - name: a lost map beside a larger one in its namespace, and beside one with its name in another namespace
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_store_entries{job="pods", namespace="live", gossipcar="shop", instance="old"}', values: 1000x9 stale}
+      - {series: 'gossipcar_store_tombstones{job="pods", namespace="live", gossipcar="shop", instance="old"}', values: 0x9 stale}
+      - {series: 'gossipcar_store_entries{job="pods", namespace="live", gossipcar="shop", instance="new"}', values: _x10 3x20}
+      - {series: 'gossipcar_store_tombstones{job="pods", namespace="live", gossipcar="shop", instance="new"}', values: _x10 0x20}
+      - {series: 'gossipcar_store_entries{job="pods", namespace="live", gossipcar="blog", instance="a"}', values: 5000x30}
+      - {series: 'gossipcar_store_tombstones{job="pods", namespace="live", gossipcar="blog", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_store_entries{job="pods", namespace="test", gossipcar="shop", instance="b"}', values: 5000x30}
+      - {series: 'gossipcar_store_tombstones{job="pods", namespace="test", gossipcar="shop", instance="b"}', values: 0x30}
+    alert_rule_test:
+      - alertname: GossipcarMapEmptied
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: pods, namespace: live, gossipcar: shop}
+            exp_annotations:
+              summary: "The map of live/shop has only 3 keys left"
+              description: More than nine tenths of its keys have gone from all nodes within an hour.
+              runbook_url: docs/runbook.md#gossipcarmapemptied
   - name: a node whose exchanges always leave something out, one that agrees, one that is always written to, one alone
     interval: 1m
     input_series:
@@ -127,7 +147,10 @@ tests:
     interval: 1m
     input_series:
       - {series: 'gossipcar_last_exchange_age_seconds{instance="never"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf}
+      - {series: 'gossipcar_entries_received_total{instance="never"}', values: 0x10}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="lost"}', values: 0+60x10}
+      - {series: 'gossipcar_bootstrapping{instance="lost"}', values: 0x10}
+      - {series: 'gossipcar_entries_received_total{instance="lost"}', values: 0+5x10}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="new"}', values: _x8 Inf 1}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="well"}', values: 1x10}
     alert_rule_test:
@@ -145,6 +168,42 @@ tests:
               summary: lost syncs with no peer
               description: Writes to this node don't reach other nodes, and are lost if it stops.
               runbook_url: docs/runbook.md#gossipcarnopeers
+  - name: copies of four minutes, also by an earlier release, and of seven; a refused pod that restarts; a deleted one
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_bootstrapping{instance="copies"}', values: 1x4 0x15}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="copies"}', values: Inf Inf Inf Inf Inf 1x15}
+      - {series: 'up{instance="copies"}', values: 1x20}
+      - {series: 'gossipcar_entries_received_total{instance="earlier"}', values: 0+9000x4 36000x15}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="earlier"}', values: Inf Inf Inf Inf Inf 1x15}
+      - {series: 'gossipcar_bootstrapping{instance="slow"}', values: 1x7 0x12}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="slow"}', values: Inf Inf Inf Inf Inf Inf Inf Inf 1x12}
+      - {series: 'up{instance="slow"}', values: 1x20}
+      - {series: 'gossipcar_bootstrapping{instance="refused"}', values: 1x8 stale _ 1x9}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="refused"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf}
+      - {series: 'up{instance="refused"}', values: 1x8 0 0 1x9}
+      - {series: 'gossipcar_bootstrapping{instance="deleted"}', values: 1x2 stale}
+      - {series: 'up{instance="deleted"}', values: 1x2 stale}
+    alert_rule_test:
+      - {alertname: GossipcarNoPeers, eval_time: 4m, exp_alerts: []}
+      - {alertname: GossipcarNoPeers, eval_time: 7m, exp_alerts: []}
+      - {alertname: GossipcarWaitingForMap, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarWaitingForMap
+        eval_time: 6m
+        exp_alerts:
+          - &refused
+            exp_labels: {severity: warning, instance: refused}
+            exp_annotations:
+              summary: refused has been waiting for the map for over five minutes
+              description: Its application can't start, so a rollout stalls. Its log names the cause. Keep the old pods.
+              runbook_url: docs/runbook.md#gossipcarwaitingformap
+          - exp_labels: {severity: warning, instance: slow}
+            exp_annotations:
+              summary: slow has been waiting for the map for over five minutes
+              description: Its application can't start, so a rollout stalls. Its log names the cause. Keep the old pods.
+              runbook_url: docs/runbook.md#gossipcarwaitingformap
+      - {alertname: GossipcarWaitingForMap, eval_time: 10m, exp_alerts: [*refused]}
+      - {alertname: GossipcarWaitingForMap, eval_time: 12m, exp_alerts: [*refused]}
   - name: a policy after 10 minutes that blocks peers, one that blocks Prometheus too, a crashed peer, another program
     interval: 1m
     input_series:
@@ -390,9 +449,33 @@ tests:
           - exp_labels: {severity: warning, job: shop, limit: value_bytes}
             exp_annotations:
               summary: shop has reached 85% of the limit value_bytes
-              description: At 100 percent, clients get errors or wait, or pods run out of memory. The doctor says what to do.
+              description: At 100 percent, clients get errors, memory runs out, or a certificate expires. Run the doctor.
               runbook_url: docs/runbook.md#gossipcarnearlimit
       - {alertname: GossipcarNearLimit, eval_time: 20m, exp_alerts: []}
+  - name: a certificate near its end until it is renewed, and a CA near its end in another map of the namespace
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_near_limit_ratio{namespace="live", gossipcar="shop", limit="certificate"}', values: 0x4 0.8x9 0x9}
+      - {series: 'gossipcar_near_limit_ratio{namespace="live", gossipcar="blog", limit="certificate"}', values: 0x30}
+      - {series: 'gossipcar_near_limit_ratio{namespace="live", gossipcar="blog", limit="certificate_authority"}', values: 0x14 0.9x15}
+    alert_rule_test:
+      - {alertname: GossipcarNearLimit, eval_time: 4m, exp_alerts: []}
+      - alertname: GossipcarNearLimit
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: live, gossipcar: shop, limit: certificate}
+            exp_annotations:
+              summary: live/shop has reached 80% of the limit certificate
+              description: At 100 percent, clients get errors, memory runs out, or a certificate expires. Run the doctor.
+              runbook_url: docs/runbook.md#gossipcarnearlimit
+      - alertname: GossipcarNearLimit
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: live, gossipcar: blog, limit: certificate_authority}
+            exp_annotations:
+              summary: live/blog has reached 90% of the limit certificate_authority
+              description: At 100 percent, clients get errors, memory runs out, or a certificate expires. Run the doctor.
+              runbook_url: docs/runbook.md#gossipcarnearlimit
   - name: a node that sees a clock that is off, and one whose peers are a little apart
     interval: 1m
     input_series:

@@ -32,7 +32,7 @@ def run(*arguments: str | Path) -> str:
 
 
 def test_alerts_fire_as_described_in_alerts_yaml() -> None:
-    assert "SUCCESS: 13 rules found" in run("check", "rules", ALERTS)
+    assert "SUCCESS: 14 rules found" in run("check", "rules", ALERTS)
     assert "SUCCESS" in run("test", "rules", ROOT / "tests" / "integration" / "metrics" / "alerts.yaml")
 
 
@@ -63,13 +63,27 @@ def test_dashboard_works_with_any_prometheus_data_source() -> None:
     assert (DASHBOARD["title"], DASHBOARD["schemaVersion"]) == ("Gossipcar", 39)
     assert "id" not in DASHBOARD
     variables = {variable["name"]: variable for variable in DASHBOARD["templating"]["list"]}
-    assert [*variables] == ["datasource", "job", "instance"]
+    assert [*variables] == ["datasource", "job", "namespace", "map", "instance"]
     assert (variables["datasource"]["type"], variables["datasource"]["query"]) == ("datasource", "prometheus")
     source = {"type": "prometheus", "uid": "${datasource}"}
-    users = [*PANELS, *TARGETS, variables["job"], variables["instance"]]
+    users = [*PANELS, *TARGETS, *DASHBOARD["templating"]["list"][1:]]
     assert all(user["datasource"] == source for user in users)
     used = {name for user in users for name in re.findall(r"\$\{?(\w+)", json.dumps(user))}
-    assert used == {"datasource", "job", "instance", "__all", "__rate_interval"}
+    assert used == {*variables, "__all", "__rate_interval"}
+
+
+def test_each_panel_shows_one_map() -> None:
+    variables = {variable["name"]: variable for variable in DASHBOARD["templating"]["list"]}
+    assert not any(variables[name][key] for name in ("namespace", "map") for key in ("multi", "includeAll"))
+    for target in TARGETS:
+        selectors = target["expr"].count('{job=~"$job", namespace="$namespace", gossipcar="$map", ')
+        assert selectors == len(NAME.findall(target["expr"])), target["expr"]
+
+
+def test_no_alert_combines_the_nodes_of_several_maps() -> None:
+    groupings = {labels for rule in rules() for labels in re.findall(r"\b(?:by|on) \((.*?)\)", rule["expr"])}
+    assert groupings
+    assert not {labels for labels in groupings if not labels.startswith(("namespace, job, gossipcar", "job, instance"))}
 
 
 def test_panels_do_not_overlap() -> None:
