@@ -11,7 +11,12 @@ serviceName: ""
 # Service lists (docs/security.md).
 secretName: gossipcar-peers
 
+# An existing Secret with `tls.crt`, `tls.key` and `ca.crt`, for mutual TLS between the pods. Empty means no TLS.
+# Setting or emptying it loses the map, unless you follow docs/tls.md.
+tlsSecretName: ""
+
 # Settings of the node (docs/configuration.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` to open those ports.
+# The ports, the probes and the Service follow PEER_PORT, HEALTH_PORT and PEER_TLS_CERT.
 env:
   PEER_ADMISSION: discovered
   BOOTSTRAP_POLICY: strict

@@ -21,7 +21,7 @@ spec:
     {{- include "gossipcar.podLabels" . | nindent 4 }}
   ports:
     - name: peers
-      port: 46747
+      port: {{ include "gossipcar.peerPort" . }}
       protocol: TCP
 {{- end }}
 

@@ -22,6 +22,13 @@
   "CLUSTER_NAME" "$(MY_POD_NAMESPACE)/$(MY_SERVICE_NAME)"
 -}}
 {{- if $values.secretName }}{{ $_ := set $env "PEER_SECRET_FILE" "/etc/gossipcar/secret" }}{{ end -}}
+{{- if $values.tlsSecretName -}}
+  {{- $_ := set $env "PEER_TLS_CERT" "/run/gossipcar-tls/tls.crt" -}}
+  {{- $_ := set $env "PEER_TLS_KEY" "/run/gossipcar-tls/tls.key" -}}
+  {{- $_ := set $env "PEER_TLS_CA" "/run/gossipcar-tls/ca.crt" -}}
+{{- end -}}
+{{- $healthPort := include "gossipcar.healthPort" .root -}}
+{{- $probedPort := empty $healthPort | ternary "peers" "health" -}}
 - name: gossipcar
   image: {{ $values.image | quote }}
   imagePullPolicy: IfNotPresent
@@ -50,26 +57,31 @@
     {{- end }}
   ports:
     - name: peers
-      containerPort: 46747
+      containerPort: {{ include "gossipcar.peerPort" .root }}
       protocol: TCP
+    {{- with $healthPort }}
+    - name: health
+      containerPort: {{ . }}
+      protocol: TCP
+    {{- end }}
   startupProbe:
     httpGet:
       path: /readyz
-      port: peers
+      port: {{ $probedPort }}
     periodSeconds: 1
     timeoutSeconds: 2
     failureThreshold: 540
   readinessProbe:
     httpGet:
       path: /readyz
-      port: peers
+      port: {{ $probedPort }}
     periodSeconds: 5
     timeoutSeconds: 2
     failureThreshold: 2
   livenessProbe:
     httpGet:
       path: /healthz
-      port: peers
+      port: {{ $probedPort }}
     periodSeconds: 10
     timeoutSeconds: 5
     failureThreshold: 3
@@ -77,18 +89,30 @@
     {{- toYaml $values.resources | nindent 4 }}
   securityContext:
     {{- toYaml $values.securityContext | nindent 4 }}
-  {{- if $values.secretName }}
+  {{- if or $values.secretName $values.tlsSecretName }}
   volumeMounts:
+    {{- if $values.secretName }}
     - name: gossipcar-peers
       mountPath: /etc/gossipcar
       readOnly: true
+    {{- end }}
+    {{- if $values.tlsSecretName }}
+    - name: gossipcar-tls
+      mountPath: /run/gossipcar-tls
+      readOnly: true
+    {{- end }}
   {{- end }}
 {{- end }}
 
-{{/* The volume with the peer secret, as an item of the pod's `volumes`. */}}
+{{/* The volumes with the peer secret and the certificate, as items of the pod's `volumes`. */}}
 {{- define "gossipcar.volumes" -}}
 {{- with .Values.gossipcar.secretName -}}
 - name: gossipcar-peers
+  secret:
+    secretName: {{ quote . }}
+{{- end }}
+{{- with .Values.gossipcar.tlsSecretName }}
+- name: gossipcar-tls
   secret:
     secretName: {{ quote . }}
 {{- end }}
@@ -100,7 +124,10 @@
   value: "0"
 {{- end }}
 
-{{/* The pod annotation that makes Istio start its proxy before the node, whose probes go through that proxy. */}}
+{{/* Pod annotations: Istio starts its proxy before the node, and the PodMonitor finds the health port. */}}
 {{- define "gossipcar.podAnnotations" -}}
 sidecar.istio.io/nativeSidecar: "true"
+{{- with include "gossipcar.healthPort" . }}
+gossipcar-health-port: {{ quote . }}
+{{- end }}
 {{- end }}

@@ -35,7 +35,7 @@ if [ "$1 $2" = "exec -i" ]; then
 elif [ "$1" = exec ]; then
     exec < /dev/null  # without -i, the container gets no input
 fi
-if [ "$1 $2 $3 $4 $5" = "exec POD -c gossipcar --" ]; then
+if [ "$1 $3 $4 $5" = "exec -c gossipcar --" ] && [ "$2" = POD -o "$2" = deployment/shop ]; then
     shift 5
     cd {root} && exec env {environ} "$@"
 fi
@@ -76,6 +76,7 @@ def objects() -> list[Document]:
     found.append({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "MACHINE"}, "spec": {}})
     secret = {"secret": base64.b64encode(OLD_SECRET.encode()).decode()}
     found.append({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gossipcar-peers"}, "data": secret})
+    found.append({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "gossipcar-peers-tls"}})
     return found
 
 
@@ -180,7 +181,7 @@ def test_runbook(cluster: Cluster) -> None:
 
 
 def test_upgrade_and_rollback(cluster: Cluster) -> None:
-    page = [*examples_of("upgrading"), *(each for each in examples_of("tls") if each.program == "kubectl")]
+    page = examples_of("upgrading")
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     (undo,) = [at for at, example in enumerate(page) if "rollout undo" in example.command]
     for example in page[upgrade:undo]:
@@ -190,7 +191,6 @@ def test_upgrade_and_rollback(cluster: Cluster) -> None:
     assert cluster.container["image"] == "gossipcar:old"
     for example in page[undo + 1 :]:
         cluster.run(example)
-    assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
 
 
 def test_copy_a_map(cluster: Cluster) -> None:
@@ -207,8 +207,9 @@ def test_copy_a_map(cluster: Cluster) -> None:
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
     render_example(cluster.folder, with_components("sidecar", "secret"))
-    page = [*examples_of("security"), *(each for each in examples_of("tls") if each.program != "kubectl")]
-    printed = {example.command: cluster.run(example) for example in page}
+    printed = {example.command: cluster.run(example) for example in examples_of("security", "tls")}
+    assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
+    assert cluster.api.objects["Secret", "gossipcar-peers-tls"]["data"].keys() == {"tls.crt", "tls.key", "ca.crt"}
     locked = parse(printed["kubectl apply -k ."])
     assert "NetworkPolicy" not in {document["kind"] for document in locked}, "a policy could open other ports"
     assert only("Deployment", locked)["spec"]["template"]["spec"]["volumes"][0]["secret"] == {

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.packaging.docs.kubernetes_api import merge
 from tests.packaging.docs.markdown import README, pages
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
@@ -14,6 +15,7 @@ HELM = KUSTOMIZE.with_name("helm")
 INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE, POLICIES_PAGE, PLATFORMS_PAGE = (
     page.read_text() for page in pages("kubernetes", "kustomize", "helm", "network-policies", "platforms")
 )
+TLS_PAGE, MONITORING_PAGE = (page.read_text() for page in pages("tls", "monitoring"))
 
 
 def _blocks(language: str, page: str) -> list[str]:
@@ -32,6 +34,9 @@ KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
 HELM_CHART, HELM_TEMPLATE, HELM_VALUES = _blocks("yaml", HELM_PAGE)
 POLICIES = _blocks("yaml", POLICIES_PAGE)
 (HOST_NETWORK,) = _blocks("yaml", PLATFORMS_PAGE)
+TLS_BLOCK, TLS_VALUES = _blocks("yaml", TLS_PAGE)
+TLS_SETUP, TLS_MOVE = ("\n".join(re.findall(r"^\$ (.*)", text, re.MULTILINE)) for text in _blocks("console", TLS_PAGE))
+(POD_MONITOR,) = _blocks("yaml", MONITORING_PAGE)
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 
 
@@ -46,6 +51,12 @@ def paste_block(workload: Document, name: str = "shop") -> list[Document]:
     _merge(block, workload["spec"].get("jobTemplate", workload)["spec"])
     budget["spec"]["selector"] = copy.deepcopy(workload["spec"].get("selector", budget["spec"]["selector"]))
     return [workload, service, budget]
+
+
+def paste_tls(workload: Document) -> None:
+    """Merges the documented lines for TLS into a workload that has the block."""
+    (lines,) = parse(TLS_BLOCK)
+    workload["spec"] = merge(workload["spec"], lines)
 
 
 def _merge(pasted: Document, own: Document) -> None:

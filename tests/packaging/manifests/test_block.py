@@ -10,10 +10,11 @@ from tests.packaging.manifests.documented import (
     BLOCK_OBJECTS,
     BLOCK_SETUP,
     paste_block,
+    paste_tls,
     render_example,
     with_components,
 )
-from tests.packaging.manifests.manifest import Manifest, schema_errors
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, schema_errors
 from tests.packaging.manifests.workloads import WORKLOADS, containers, template_of, workload
 
 
@@ -79,6 +80,19 @@ def test_block_continues_the_map_of_components_with_their_own_map(pasted, tmp_pa
     assert_same_map(pasted, components)
     components.service["spec"]["ports"][0].pop("protocol")  # the default
     assert pasted.service == components.service
+
+
+def test_block_with_tls_has_the_certificate_of_the_component_and_probes_the_health_port(tmp_path):
+    documents = paste_block(workload())
+    paste_tls(documents[0])
+    block, components = Manifest(documents), render_example(tmp_path, with_components("sidecar", "tls"))
+    assert block.schema_errors([VERSIONS[0]]) == []
+    assert [probe["port"] for probe in block.probes.values()] == [46748, 46748]
+    assert block.template["metadata"]["annotations"] == {"gossipcar-health-port": "46748"}
+    for name in ("PEER_TLS_CERT", "PEER_TLS_KEY", "PEER_TLS_CA"):
+        assert block.environ[name] == components.environ[name]
+    assert block.node["volumeMounts"][-1] == components.node["volumeMounts"][0]
+    assert block.pod["volumes"][-1] == components.pod["volumes"][0]
 
 
 def test_block_with_the_manuals_changes_continues_the_map_of_components_without_own_map(pasted, tmp_path):

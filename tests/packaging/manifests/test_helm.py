@@ -8,6 +8,8 @@ from tests.packaging.manifests.documented import (
     HELM,
     HELM_TEMPLATE,
     HELM_VALUES,
+    KUSTOMIZATION,
+    TLS_VALUES,
     render_example,
     write_chart,
 )
@@ -28,8 +30,12 @@ def test_library_and_documented_chart_pass_lint(chart):
     assert yaml.safe_load((HELM / "Chart.yaml").read_text())["version"] == __version__
 
 
-def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
-    release, kustomized = render_release(chart, "shop", "--set=gossipcar.serviceName="), render_example(tmp_path)
+@pytest.mark.parametrize(("values", "component"), [("", ""), (TLS_VALUES, "  - gossipcar/tls\n")], ids=["plain", "TLS"])
+def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path, values, component):
+    (tmp_path / "values.yaml").write_text(values)
+    release = render_release(chart, "shop", "--set=gossipcar.serviceName=", f"--values={tmp_path}/values.yaml")
+    kustomized = render_example(tmp_path, KUSTOMIZATION.replace("  - gossipcar/own", f"{component}  - gossipcar/own"))
+    kustomized.template["metadata"]["annotations"].pop("prometheus.io/port", None)
     kustomized.inline_service_name().template["metadata"]["labels"]["app"] = "shop-shop"
     assert release.schema_errors() == []
     assert sorted(document["kind"] for document in release.documents) == [
@@ -41,7 +47,8 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path):
     assert release.template["metadata"] == kustomized.template["metadata"]
     assert release.environ == kustomized.environ
     for manifest in (release, kustomized):
-        manifest.node["env"].sort(key=lambda variable: variable["name"])
+        for items in (*(manifest.node[key] for key in ("env", "ports", "volumeMounts")), manifest.pod["volumes"]):
+            items.sort(key=lambda item: item["name"])
     assert release.pod == {name: kustomized.pod[name] for name in release.pod}
     assert release.pod.keys() == {"securityContext", "initContainers", "containers", "volumes"}
 
@@ -77,6 +84,30 @@ gossipcar:
     assert not {"PEER_ADMISSION", "PEER_SECRET_FILE"} & manifest.environ.keys()
     assert (manifest.pod["volumes"], manifest.node.get("volumeMounts")) == (None, None)
     assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "192Mi"}, "limits": {"memory": "1Gi"}}
+
+
+@pytest.mark.parametrize(
+    ("values", "ports"),
+    [
+        ("env.PEER_PORT=4000", {"peers": 4000}),
+        ("env.HEALTH_PORT=4001/tcp", {"peers": 46747, "health": 4001}),
+        ("env.PEER_TLS_CERT=/etc/gossipcar/tls.crt", {"peers": 46747, "health": 46748}),
+        ("tlsSecretName=own env.PEER_PORT=46748 env.HEALTH_PORT=46747", {"peers": 46748, "health": 46747}),
+    ],
+)
+def test_probes_service_and_scrapes_follow_the_settings(chart, values, ports):
+    manifest = render_release(chart, "shop", *(f"--set=gossipcar.{value}" for value in values.split()))
+    assert manifest.ports == ports
+    assert [port["port"] for port in manifest.service["spec"]["ports"]] == [ports["peers"]]
+    assert [probe["port"] for probe in manifest.probes.values()] == ["health" if "health" in ports else "peers"] * 3
+    annotations = manifest.template["metadata"]["annotations"]
+    assert annotations.get("gossipcar-health-port") == (str(ports["health"]) if "health" in ports else None)
+
+
+def test_tls_needs_no_peer_secret(chart):
+    manifest = render_release(chart, "shop", "--set=gossipcar.secretName=,gossipcar.tlsSecretName=own")
+    assert manifest.pod["volumes"] == [{"name": "gossipcar-tls", "secret": {"secretName": "own"}}]
+    assert [mount["name"] for mount in manifest.node["volumeMounts"]] == ["gossipcar-tls"]
 
 
 def render_subcharts(folder, names, template=HELM_TEMPLATE, values=HELM_VALUES):

@@ -166,6 +166,7 @@ def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) 
     assert not allows_ingress(ingress, own, 46747, client={"app": "other"})
     prometheus = {"app.kubernetes.io/name": "prometheus"}
     assert allows_ingress(metrics, own, 46747, prometheus, namespace="monitoring")
+    assert allows_ingress(metrics, own, 46748, prometheus, namespace="monitoring")
     assert not allows_ingress(metrics, own, 46747, prometheus, namespace="other")
     assert not allows_ingress(metrics, own, 46747, {"app": "other"}, namespace="monitoring")
     dns, peers = egress["spec"]["egress"]

@@ -18,3 +18,6 @@ spec:
       ports:
         - port: 46747
           protocol: TCP
+        # The health port with TLS. If a handshake fails, a new node asks there whether its peer has the map.
+        - port: 46748
+          protocol: TCP

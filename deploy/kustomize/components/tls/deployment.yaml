@@ -5,6 +5,9 @@ metadata:
   name: any # the patch's target selects the workloads
 spec:
   template: &template
+    metadata:
+      annotations:
+        gossipcar-health-port: "46748" # for the PodMonitor in docs/monitoring.md
     spec:
       volumes:
         - name: gossipcar-tls
