@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Starts Kubernetes with kind (https://kind.sigs.k8s.io), which needs a Docker engine. It has the same commands as
 # machines.sh, and is meant for computers that machines.sh doesn't support. We have never run it.
+# test_monitoring.py also needs a route from this computer to the pods, which this script doesn't add.
 set -euo pipefail
 NAME=gossipcar
 KUBECONFIG=${KUBERNETES_FOLDER:-/tmp}/$NAME.kubeconfig

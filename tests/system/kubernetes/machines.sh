@@ -17,7 +17,7 @@ SELF=$(realpath "$0")
 VERSION=1.34 # docs/platforms.md names it
 MACHINES="1 2 3"
 # Machine N has the address 10.200.0.(10+N), and its pods have 10.244.N.0/24. The control plane is at $API, and this
-# computer at $HERE, so that kubectl works here.
+# computer at $HERE, so that kubectl works here, and Prometheus reaches the pods.
 API=10.200.0.1 HERE=10.200.0.2 TOKEN=admin-token
 
 wait_for() { # wait_for SECONDS COMMAND...
@@ -60,6 +60,7 @@ up() {
     in_cluster -n ip link set here master lan up
     ip address add "$HERE/24" dev gck8s
     ip link set gck8s up
+    for n in $MACHINES; do ip route add "10.244.$n.0/24" via "10.200.0.$((10 + n))"; done
     wait_for 60 kubectl get --raw /readyz
     for n in $MACHINES; do on "m$n"; done
     for n in $MACHINES; do wait_for 60 kubectl wait --for=condition=Ready "node/m$n"; done

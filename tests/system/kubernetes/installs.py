@@ -1,0 +1,97 @@
+"""The manual's two installs of `shop.py` that can have TLS without cert-manager: the block, and the Helm chart."""
+
+import json
+from pathlib import Path
+
+import yaml
+
+from tests.packaging.manifests.documented import HELM_TEMPLATE, TLS_VALUES, paste_block, paste_tls, write_chart
+from tests.packaging.manifests.manifest import helm
+from tests.system.kubernetes.application import PROGRAM, Application
+from tests.system.kubernetes.images import PUBLISHED
+
+_APP = {"image": PUBLISHED, "command": ["python", "-c", PROGRAM], "env": [{"name": "WAIT", "value": "redis"}]}
+
+_REDIS_CLIENT = """
+import socket, sys
+connection = socket.create_connection(("localhost", 6379), 60)
+replies, commands = connection.makefile("rb"), sys.stdin.buffer.readlines()
+for start in range(0, len(commands), 1000):
+    connection.sendall(b"".join(commands[start : start + 1000]))
+    for _ in commands[start : start + 1000]:
+        reply = replies.readline()
+        print((replies.readline() if reply[:1] == b"$" and reply[1:2] != b"-" else reply).decode().strip())
+"""
+
+
+class Install:
+    """A Deployment of three pods, whose map is `<name>-peers`. Subclasses apply it."""
+
+    def __init__(self, application: Application, name: str) -> None:
+        self.name, self.map, self._application = name, f"{name}-peers", application
+
+    def wait(self) -> None:
+        """Waits until the last change has reached all pods, and the old ones have gone."""
+        self._application.run("rollout", "status", f"deployment/{self.name}", "--timeout=900s", seconds=910)
+        if stopping := [pod["name"] for pod in self._pods() if "deletionTimestamp" in pod]:
+            self._application.run("wait", "--for=delete", "--timeout=60s", "pod", *stopping)
+
+    def pod_names(self) -> list[str]:
+        return [pod["name"] for pod in self._pods()]
+
+    def redis(self, *commands: str, pod: str = "") -> list[str]:
+        """Returns the replies of one pod to commands whose replies are no arrays."""
+        client = [
+            "exec",
+            "-i",
+            pod or f"deployment/{self.name}",
+            "-c",
+            "gossipcar",
+            "--",
+            "python",
+            "-c",
+            _REDIS_CLIENT,
+        ]
+        return self._application.run(*client, text="".join(f"{each}\r\n" for each in commands), seconds=400).split(
+            "\n"
+        )[:-1]
+
+    def _pods(self) -> list[dict]:
+        found = json.loads(self._application.run("get", "pods", "-l", f"app={self.name}", "-o", "json"))
+        return [pod["metadata"] for pod in found["items"]]
+
+
+class Block(Install):
+    """The block of docs/kubernetes.md, in a Deployment with Kubernetes' default strategy."""
+
+    def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
+        """`waits` is WAIT_FOR_SUCCESSOR."""
+        template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [{"name": "app", **_APP}]}}
+        spec = {"replicas": 3, "selector": {"matchLabels": {"app": self.name}}, "template": template}
+        deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": self.name}, "spec": spec}
+        documents = paste_block(deployment, self.name)
+        if tls:
+            paste_tls(documents[0])
+        (node,) = documents[0]["spec"]["template"]["spec"]["initContainers"]
+        next(variable for variable in node["env"] if variable["name"] == "WAIT_FOR_SUCCESSOR")["value"] = waits
+        if cpu_limit:
+            node["resources"]["limits"]["cpu"] = cpu_limit
+        self._application.run("apply", "-f", "-", text=yaml.safe_dump_all(documents))
+
+
+class Chart(Install):
+    """The release `live` of the chart of docs/helm.md."""
+
+    def __init__(self, application: Application, name: str, folder: Path) -> None:
+        super().__init__(application, f"live-{name}")
+        container = HELM_TEMPLATE[HELM_TEMPLATE.index("- name: shop") : HELM_TEMPLATE.index("\n      volumes:")]
+        template = HELM_TEMPLATE.replace(container, f"- {json.dumps({'name': 'app', **_APP})}")
+        self._chart, self._tls_values = write_chart(folder / name, template, name=name), folder / "tls.yaml"
+        self._tls_values.write_text(TLS_VALUES)
+
+    def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
+        """`waits` is WAIT_FOR_SUCCESSOR."""
+        options = [f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
+        options += [f"--values={self._tls_values}"] if tls else []
+        options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []
+        helm("upgrade", "--install", "live", self._chart, "-n", self._application.namespace, *options)
