@@ -41,20 +41,9 @@ class Install:
 
     def redis(self, *commands: str, pod: str = "") -> list[str]:
         """Returns the replies of one pod to commands whose replies are no arrays."""
-        client = [
-            "exec",
-            "-i",
-            pod or f"deployment/{self.name}",
-            "-c",
-            "gossipcar",
-            "--",
-            "python",
-            "-c",
-            _REDIS_CLIENT,
-        ]
-        return self._application.run(*client, text="".join(f"{each}\r\n" for each in commands), seconds=400).split(
-            "\n"
-        )[:-1]
+        client = [pod or f"deployment/{self.name}", "-c", "gossipcar", "--", "python", "-c", _REDIS_CLIENT]
+        lines = "".join(f"{command}\r\n" for command in commands)
+        return self._application.run("exec", "-i", *client, text=lines, seconds=400).splitlines()
 
     def _pods(self) -> list[dict]:
         found = json.loads(self._application.run("get", "pods", "-l", f"app={self.name}", "-o", "json"))

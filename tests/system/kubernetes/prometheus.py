@@ -36,9 +36,9 @@ class Prometheus:
         series = response.json()["data"]["result"]
         return {tuple(each["metric"].get(name, "") for name in labels): float(each["value"][1]) for each in series}
 
-    def alerts(self, state: str) -> set[tuple[str, ...]]:
-        """Returns the name, the map and the limit of each alert that is in this state, or has been."""
-        expression = f'count_over_time(ALERTS{{alertstate="{state}"}}[1d])'
+    def fired_alerts(self) -> set[tuple[str, ...]]:
+        """Returns the name, the map and the limit of each alert that has ever fired."""
+        expression = 'count_over_time(ALERTS{alertstate="firing"}[1d])'
         return {*self.values(expression, "alertname", "gossipcar", "limit")}
 
 

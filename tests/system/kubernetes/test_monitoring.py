@@ -23,9 +23,8 @@ CREATE_TLS_SECRET = TLS_SETUP.splitlines()[-1]
 
 def panel(title, namespace, map_name):
     """Returns the first query of a panel of the dashboard, with a map chosen."""
-    (found,) = [
-        each for each in json.loads((ROOT / "deploy/grafana.json").read_text())["panels"] if each["title"] == title
-    ]
+    panels = json.loads((ROOT / "deploy" / "grafana.json").read_text())["panels"]
+    (found,) = [each for each in panels if each["title"] == title]
     query = found["targets"][0]["expr"].replace("$namespace", namespace).replace("$map", map_name)
     return query.replace("$job", ".*").replace("$instance", ".*")
 
@@ -36,7 +35,7 @@ def test_rollouts_fire_no_alert_but_a_lost_map_and_an_old_certificate_do(tmp_pat
         wait_until(lambda: prometheus.values("up", "pod", "gossipcar") == pods, 120, "a scrape of each pod")
         # A pending alert either ends or fires.
         wait_until(lambda: not prometheus.values('ALERTS{alertstate="pending"}'), 660, "the end of pending alerts")
-        assert prometheus.alerts("firing") == set()
+        assert prometheus.fired_alerts() == set()
 
     def keys(install):
         return prometheus.values(panel("Keys", application.namespace, install.map))[()]
@@ -49,11 +48,10 @@ def test_rollouts_fire_no_alert_but_a_lost_map_and_an_old_certificate_do(tmp_pat
         application.shell(f"{BLOCK_SETUP[1]}\n{CREATE_TLS_SECRET}", tmp_path)
         shop.apply()
         blog.apply(tls=True)
+        sessions = [f"SETEX session:{number} 86400 {'x' * 100}" for number in range(SESSIONS)]
         for install in (shop, blog):
             install.wait()
-            assert {*install.redis(*(f"SETEX session:{number} 86400 {'x' * 100}" for number in range(SESSIONS)))} == {
-                "+OK"
-            }
+            assert {*install.redis(*sessions)} == {"+OK"}
         assert_no_alert_has_fired()
 
         # Toggling `waits` forces a rollout. In the last one, the old pods have the CPU limit, too.
@@ -73,6 +71,6 @@ def test_rollouts_fire_no_alert_but_a_lost_map_and_an_old_certificate_do(tmp_pat
         authority.issue(days=3)
         application.shell(CREATE_TLS_SECRET, tmp_path)
         expected = {("GossipcarMapEmptied", "shop-peers", ""), ("GossipcarNearLimit", "live-blog-peers", "certificate")}
-        wait_until(lambda: prometheus.alerts("firing") >= expected, 400, "both alerts")
-        assert prometheus.alerts("firing") == expected
+        wait_until(lambda: prometheus.fired_alerts() >= expected, 400, "both alerts")
+        assert prometheus.fired_alerts() == expected
         assert keys(shop) < SESSIONS / 10 < SESSIONS <= keys(blog)

@@ -41,11 +41,7 @@ def test_move_to_tls_keeps_sessions_counters_and_hashes(kind, tmp_path):
         for log in [follower.communicate(timeout=60)[0] for follower in logs]:
             assert "node is down" in log
             assert "waiting for a successor" not in log
+        reads = ["GET session", "GET visits", "HGET cart a", "HLEN cart"]
         for pod in install.pod_names():
-            assert install.redis("GET session", "GET visits", "HGET cart a", "HLEN cart", pod=pod) == [
-                "ann",
-                "500",
-                "1",
-                ":2",
-            ]
+            assert install.redis(*reads, pod=pod) == ["ann", "500", "1", ":2"]
             assert "https://" in application.run("logs", pod, "-c", "gossipcar")
