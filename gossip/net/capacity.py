@@ -1,15 +1,13 @@
 """The connection limit of a server: whether a new client is accepted, waits or is rejected, and which connection ends.
 
-Evicting an idle connection can lose a request that its client sends at that very moment. *Retiring* a connection loses
-none: its next response has `Connection: close`. So a server that queues clients (`Limits.queues_clients`) takes these
-steps, each only if the one before is not enough:
+Evicting an idle connection can lose a request that its client sends at that very moment. So a server that queues
+clients (`Limits.queues_clients`) takes these steps, each only if the one before is not enough:
 
-1. It accepts a few *overflow* connections beyond its limit, and retires them at once. So they never stay idle, and the
-   clients with older connections don't notice a burst.
+1. It accepts a few *overflow* connections beyond its limit, and answers them with `Connection: close`. So they never
+   stay idle, and the clients with older connections don't notice a burst.
 2. Further clients wait in the listen backlog. That takes none of the container's memory, whatever they have sent.
 3. If long requests hold the overflow, it evicts the connection that has been idle for longest.
-4. If none is idle, it retires connections that are in use.
-5. If no connection has ended by itself for `Limits.request_seconds`, it rejects new clients.
+4. If no connection has ended by itself for `Limits.request_seconds`, it rejects new clients.
 
 A server that doesn't queue rejects at once. If it has no idle timeout, it tries step 3 first.
 """
@@ -29,8 +27,8 @@ from gossip.net.polling import MAX_SOCKETS
 _OVERFLOW_FRACTION = 1 / 16
 """The number of overflow connections, as a fraction of the limit."""
 
-_EVICT_AFTER_SECONDS, _RETIRE_AFTER_SECONDS = 0.25, 2.0
-"""Seconds at the limit after which a server that queues clients takes steps 3 and 4."""
+_EVICT_AFTER_SECONDS = 0.25
+"""Seconds at the limit after which a server that queues clients evicts idle connections."""
 
 _MIN_IDLE_SECONDS = 1.0
 """Idle seconds before a connection may be evicted. A connection in use is likely to have its next request
@@ -44,8 +42,6 @@ class Verdict(Enum):
     REPLACE = auto()
     """The client is accepted in place of an idle connection."""
     WAIT = auto()
-    STARVE = auto()
-    """The client has waited for long, so a connection that is in use must be retired."""
     REJECT = auto()
 
 
@@ -77,9 +73,8 @@ class Capacity:
         may_evict = full_seconds >= _EVICT_AFTER_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
         if may_evict and (idle := self._longest_idle(polled, now)):
             return Verdict.REPLACE, [idle]
-        if not limits.queues_clients or full_seconds >= limits.request_seconds:
-            return Verdict.REJECT, []
-        return Verdict.WAIT if full_seconds < _RETIRE_AFTER_SECONDS else Verdict.STARVE, []
+        may_wait = limits.queues_clients and full_seconds < limits.request_seconds
+        return Verdict.WAIT if may_wait else Verdict.REJECT, []
 
     def _longest_idle(self, polled: Iterable[ClientConnection], now: MonotonicSeconds) -> ClientConnection | None:
         """Returns the connection that has been idle for longest; None if each may have a request in flight."""

@@ -74,12 +74,11 @@ class ClientConnection(ABC):
         self.lingering = False
         """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
         discarded."""
-        self.is_retired = False
-        """Whether the server needs the connection's place for another client. HTTP then closes it after a response."""
+        self.is_overflow = False
+        """Whether the connection was accepted beyond the server's limit, so that it must end with its response."""
 
-    def retire(self) -> None:
-        """Sets `is_retired`."""
-        self.is_retired = True
+    def mark_as_overflow(self) -> None:
+        self.is_overflow = True
 
     @property
     @abstractmethod

@@ -222,9 +222,7 @@ class Server(socketserver.ThreadingTCPServer):
         verdict, to_close = self._capacity.decide(self._connections, self._poller.connections)
         for connection in to_close:
             self._close(connection)
-        if verdict is Verdict.STARVE:
-            self._retire_one()
-        if verdict in (Verdict.WAIT, Verdict.STARVE):
+        if verdict is Verdict.WAIT:
             self._poller.pause_accepting(_RETRY_SECONDS)
             return
         limit = {"limit": self.limits.connections}
@@ -251,15 +249,11 @@ class Server(socketserver.ThreadingTCPServer):
         else:
             self._add(connection)
 
-    def _retire_one(self) -> None:
-        if connection := next((each for each in self._poller.connections if not each.is_retired), None):
-            connection.retire()
-
     def _add(self, connection: ClientConnection) -> None:
         with self._lock:
             self._connections[connection.socket] = connection
         if len(self._connections) > self.limits.connections:
-            connection.retire()
+            connection.mark_as_overflow()
         if self._tls:
             self.serve_in_thread(connection)
         else:

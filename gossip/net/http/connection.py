@@ -146,7 +146,7 @@ class Connection(PipelinedConnection):
                     self.reader.feed(received[end:])
                     raise NeedsThread  # pipelined requests must wait behind the write that waits for acks
                 return b""
-            if self.server.stopping or self.is_retired:  # checked here, too, to save a call on the fast path
+            if self.server.stopping or self.is_overflow:  # checked here, too, to save a call on the fast path
                 self.lingering |= self._is_last_response(has_more=end < len(received))
             self._loop_tally.count(routing.method_label, response.status)
             self._send(response, head, "close" if self.lingering else "")
@@ -255,9 +255,9 @@ class Connection(PipelinedConnection):
     def _is_last_response(self, has_more: bool) -> bool:
         """Returns whether the server wants the connection closed after the current response.
 
-        `has_more` says that a further request was received. A retired connection answers such requests first.
+        `has_more` says that a further request was received. An overflow connection answers such requests first.
         """
-        return self.server.stopping or (self.is_retired and not has_more and not self.has_input())
+        return self.server.stopping or (self.is_overflow and not has_more and not self.has_input())
 
     def _send(self, response: Response, head: RequestHead | None, connection: str, without_body: bool = False) -> None:
         """Queues a response, and sends it at once on a worker thread.

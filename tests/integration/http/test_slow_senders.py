@@ -1,18 +1,16 @@
 """A normal client beside hundreds of slow ones."""
 
 import resource
-import selectors
-import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
 import requests
 
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import Resources, connect
 
 SENDERS = 2000
@@ -28,42 +26,22 @@ def descriptors() -> Iterator[None]:
 
 
 class Senders(threading.Thread):
-    """Sends two bytes a second on each of many connections, until the node closes them."""
+    """Sends two bytes a second on each of many connections."""
 
     def __init__(self, port: int) -> None:
         super().__init__(daemon=True)
         self.stop = threading.Event()
         self._open = [connect(port) for _ in range(SENDERS)]
-        self.received: list[bytes] = []
 
     def run(self) -> None:
-        with selectors.DefaultSelector() as selector:
+        for at in range(len(HEAD)):
             for client in self._open:
-                client.setblocking(False)
-                selector.register(client, selectors.EVENT_READ)
-            for at in range(len(HEAD)):
-                self._send_byte(HEAD[at : at + 1], selector)
-                if self.stop.wait(0.5):
-                    break
+                with suppress(OSError):
+                    client.send(HEAD[at : at + 1])
+            if self.stop.wait(0.5):
+                break
         for client in self._open:
             client.close()
-
-    def _send_byte(self, byte: bytes, selector: selectors.BaseSelector) -> None:
-        for key, _ in selector.select(0):
-            client = key.fileobj
-            assert isinstance(client, socket.socket)
-            try:
-                self.received.append(client.recv(1000))
-            except OSError:
-                pass
-            selector.unregister(client)
-            self._open.remove(client)
-            client.close()
-        for client in self._open:
-            try:
-                client.send(byte)
-            except OSError:
-                pass
 
 
 @contextmanager
@@ -94,18 +72,22 @@ def test_400_partial_requests_start_no_threads(begun: bytes) -> None:
 
 
 def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:
-    with RunningNode("--request-seconds=5") as node, requests.Session() as session:
+    def metrics() -> str:
+        return requests.get(f"{node.peer_url}/metrics", timeout=10).text
+
+    with RunningNode("--request-seconds=3600") as node, requests.Session() as session:
         node.put("a", b"1")
         # The normal client connects first, so that its connection is within the node's connection limit.
         session.get(f"{node.url}/map?k=a", timeout=10)
         resources = Resources(node)
-        with sending(node.client_port) as senders:
+        with sending(node.client_port):
+            wait_until(lambda: 'gossipcar_connections{port="clients"} 544\n' in metrics(), what="a full port")
             started = time.monotonic()
             for _ in range(100):
                 assert session.get(f"{node.url}/map?k=a", timeout=10).status_code == 200
             assert time.monotonic() - started < 10
             assert requests.get(f"{node.peer_url}/healthz", timeout=5).status_code == 200
-            assert any(response.startswith(b"HTTP/1.1 503 ") for response in senders.received)
+            assert 'gossipcar_connections{port="clients"} 544\n' in metrics(), "the other slow clients wait"
         resources.wait_until_released()
         assert node.get("a") == b"a=1\n"
         assert "Traceback" not in node.log

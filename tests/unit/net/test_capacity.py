@@ -98,24 +98,6 @@ def test_older_connections_stay_open_during_a_burst(stack: ExitStack) -> None:
 
 
 @pytest.mark.slow
-def test_connection_in_use_gives_way_after_a_response(stack: ExitStack, process_clock: FakeMonotonicClock) -> None:
-    with serving(limits=LIMITS) as server:
-        active = idle(server, stack)
-        opened(server, stack, PUT[:-1]), opened(server, stack, PUT[:-1])
-        newcomer = waiting(server, stack)
-
-        def is_closed_after_its_response() -> bool:
-            process_clock.now += 0.25
-            active.sendall(GET)
-            response = active.recv(1000)
-            assert statuses(response) == [200]
-            return b"\r\nConnection: close\r\n" in response
-
-        wait_until(is_closed_after_its_response, pause=0.01)
-        assert statuses(newcomer.recv(1000)) == [200]
-
-
-@pytest.mark.slow
 def test_only_an_idle_connection_is_closed_to_make_room(
     stack: ExitStack, process_clock: FakeMonotonicClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
