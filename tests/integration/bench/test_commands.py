@@ -77,6 +77,7 @@ def test_default_run_prints_the_headline_table():
     assert {len(row) for row in rows} == {7}
 
 
+@pytest.mark.release
 def test_compare_measures_only_the_chosen_rows():
     _, rows = table(bench("compare", str(ROOT), "--only=set nx", "--samples=1"))
     assert [row[0] for row in rows] == ["SET NX", "SET NX, 8 clients"]

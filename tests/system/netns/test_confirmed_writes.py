@@ -33,7 +33,9 @@ def cut_off(network: Network, alone: HostNode, others: list[HostNode]) -> None:
         network.drop(node.host, f"-s {network.address(alone.host)}")
 
 
-def test_writes_soon_stop_waiting_for_a_node_that_hangs_and_are_there_when_it_continues(network: Network) -> None:
+def test_writes_soon_stop_waiting_for_a_node_that_hangs_and_are_there_when_it_continues(
+    network: Network, is_full_run: bool
+) -> None:
     *others, hanging = start(network)
     hanging.process.send_signal(signal.SIGSTOP)
     wait_until(lambda: are_writes_acked(others), SOON, "writes that are confirmed at once")
@@ -44,8 +46,10 @@ def test_writes_soon_stop_waiting_for_a_node_that_hangs_and_are_there_when_it_co
         key = f"later-{number}"
         if others[number % 3].put_and_wait(key).enough:
             assert hanging.get(key) == f"{key}=value\n".encode()
-    # The log may summarize it, once a minute
-    wait_until(lambda: [node.last_level(hanging.host) for node in others] == ["info"] * 3, 90, "the end in each log")
+    if is_full_run:  # the log may summarize it, once a minute
+        wait_until(
+            lambda: [node.last_level(hanging.host) for node in others] == ["info"] * 3, 90, "the end in the logs"
+        )
 
 
 def test_dual_stack_nodes_count_once_if_ipv6_is_blocked(network: Network) -> None:
