@@ -416,6 +416,7 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
 
 
 def test_sample_of_many_peers_is_checked() -> None:
-    report = doctor(f"--peers={','.join(f'127.0.0.1:{port}' for port in free_ports(210))}")
+    (port,) = free_ports(1)
+    report = doctor(f"--peers={','.join(f'127.0.0.{host}:{port}' for host in range(1, 211))}")
     assert report.about("peers") == ["ok peers: checking 200 of 210, chosen at random"]
     assert report.lines[-1] == "200 things are wrong; 1 warning; no node runs here"
