@@ -380,7 +380,7 @@ def _key(argument: str) -> str:
 
 def _etag(argument: str) -> str:
     """Returns an ETag argument in the double quotes that HTTP requires, which the shell may have removed."""
-    etag = argument.strip()  # an ETag that was cut from a response's headers ends in CR
+    etag = re.sub("(?i)^etag:", "", argument).strip()  # a line that was cut from a response's headers ends in CR
     if re.search(r"[\r\n]|[^\0-\xff]", etag):
         raise ArgumentTypeError(f"{argument!r} is not an ETag; give one as `get --json` prints it")
     return f'"{etag}"' if re.fullmatch(r"[\w-]+", etag) else etag

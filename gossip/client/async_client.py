@@ -4,16 +4,14 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from functools import partial
-from typing import Any, SupportsIndex, TypeVar
+from typing import Any, Literal, SupportsIndex, TypeVar
 
 from .background import Callback, EventStream, KeptKey, MirroredKeys
 from .client import is_idle, run
-from .connections import Connections, HttpRequest, HttpResponse
+from .connections import Connections
 from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
-from .request_queue import RequestQueue
 from .results import Event, Message, parse_message
 
 T = TypeVar("T")
@@ -160,15 +158,15 @@ class PerLoop(PerProcess[T]):
         return owner
 
 
-class _QueuedConnections(Connections):
-    """Sends requests to one node, after they have waited in their event loop's `RequestQueue`."""
+class _Semaphore(asyncio.Semaphore):
+    """A semaphore whose `acquire` first lets other tasks run.
 
-    def __init__(self, *args: Any) -> None:
-        super().__init__(*args)
-        self._queues = PerLoop(RequestQueue)
+    Starting the other tasks of a large `gather` can take seconds, which must not count towards a request's timeout.
+    """
 
-    async def _get_response(self, request: HttpRequest) -> HttpResponse:
-        return await self._queues.get().run(partial(super()._get_response, request))
+    async def acquire(self) -> Literal[True]:
+        await asyncio.sleep(0)
+        return await super().acquire()
 
 
 class AsyncClient(Operations):
@@ -190,9 +188,8 @@ class AsyncClient(Operations):
         `timeout` is in seconds per request. `token` is the bearer token, if the node requires one. `on_warning(text)`
         gets each of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        arguments = _connect, asyncio.sleep, url, timeout, token, PerLoop, on_warning
-        super().__init__(_QueuedConnections(*arguments))
-        self._renewals = _QueuedConnections(*arguments)
+        super().__init__(Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning))
+        self._renewals = self._connections.copy()
         """For `keep`, whose keys would expire while their renewals wait behind a burst of other calls."""
 
     async def __aenter__(self) -> "AsyncClient":

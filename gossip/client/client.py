@@ -7,6 +7,7 @@ drive them to completion without an event loop.
 import socket
 import threading
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from functools import update_wrapper
@@ -97,12 +98,15 @@ class Client(Closing):
         in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each
         of the node's warnings about a request; without it, the logger `gossip.client` gets each text once.
         """
-        self._connections = Connections(_connect, _sleep, url, timeout, token, on_warning=on_warning)
+        self._connections = Connections(_connect, _sleep, _Semaphore, url, timeout, token, on_warning=on_warning)
         self._operations = Operations(self._connections)
+        self._renewals = self._connections.copy()
+        """For `keep`, whose keys would expire while their renewals wait behind a burst of other calls."""
 
     def close(self) -> None:
         """Closes idle connections. You can still use the client: it opens new ones."""
         self._connections.close()
+        self._renewals.close()
 
     get = _method(Operations.get)
     get_many = _method(Operations.get_many)
@@ -131,7 +135,7 @@ class Client(Closing):
         If the process dies inside the block, the value expires after `ttl` seconds. If another client overwrites the
         key, the other client's value stays until it expires or is deleted; then `value` is written again.
         """
-        return Kept(self._operations, key, value, ttl)
+        return Kept(Operations(self._renewals), key, value, ttl)
 
     def follow(self, prefix: str, callback: Callback | None = None) -> "Mirror":
         """Returns a local, read-only dict of all keys that start with `prefix`, which a thread keeps up to date.
@@ -344,6 +348,40 @@ class BlockingStream:
     def close(self) -> None:
         self._file.close()
         self._socket.close()
+
+
+class _Semaphore:
+    """A semaphore for threads. Unlike `threading.Semaphore`, it lets no thread overtake the waiting ones for ever, and
+    can't deadlock if a signal handler uses the client."""
+
+    def __init__(self, count: int) -> None:
+        self._free = count
+        self._waiting: deque[threading.Event] = deque()
+        self._lock = threading.RLock()
+
+    async def acquire(self) -> None:
+        with self._lock:
+            if self._free > 0:
+                self._free -= 1
+                return
+            turn = threading.Event()
+            self._waiting.append(turn)
+        try:
+            turn.wait()
+        except BaseException:  # such as KeyboardInterrupt, or gevent's Timeout
+            with self._lock:
+                if turn.is_set():
+                    self.release()
+                else:
+                    self._waiting.remove(turn)
+            raise
+
+    def release(self) -> None:
+        with self._lock:
+            if self._waiting:
+                self._waiting.popleft().set()
+            else:
+                self._free += 1
 
 
 async def _sleep(seconds: float) -> None:

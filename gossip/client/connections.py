@@ -4,7 +4,7 @@
 
 Invariants:
 - Exclusive connections: each request takes an idle connection, or opens one, and returns it afterwards, so threads can
-  share a client. Each process, and with asyncio each event loop, has its own pool (`pool.py`).
+  share a client. Each process, and with asyncio each event loop, has its own pool and request queue.
 - One retry: a request that fails on a reused connection is sent once more on a new connection, because nodes close idle
   connections.
 - No unsafe retries: requests that are not idempotent (`POST` and conditional writes) are never retried.
@@ -21,12 +21,14 @@ import os
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 from urllib.parse import urlsplit
 
 from .node_warnings import OnWarning, log_once, parse_warnings
 from .pool import Pool
 from .processes import PerProcess
+from .request_queue import RequestQueue, Semaphore
 from .results import GossipcarError, NotConfirmed, NotReachable, RequestRefused, refusal
 
 T = TypeVar("T")
@@ -124,6 +126,12 @@ class HttpResponse(NamedTuple):
             return self.headers[name.lower()]
         except KeyError:
             raise _not_a_node(self.url) from None
+
+    def expect(self, *statuses: int) -> HttpResponse:
+        """Returns this response if it has one of the statuses. Otherwise raises NotReachable: it isn't a node's."""
+        if self.status not in statuses:
+            raise _not_a_node(self.url)
+        return self
 
     def json(self, convert: Callable[[Any], T]) -> T:
         """Parses the body as JSON, and returns what `convert` makes of it.
@@ -284,17 +292,18 @@ class Connections:
         self,
         connect: Connect,
         sleep: Callable[[float], Awaitable[object]],
+        semaphore: Callable[[int], Semaphore],
         url: str | None,
         timeout: float | None,
         token: str | None = None,
-        per_owner: type[PerProcess[Pool[Connection]]] = PerProcess,
+        per_owner: type[PerProcess[Any]] = PerProcess,
         on_warning: OnWarning | None = None,
     ) -> None:
         """Opens no connection yet. Raises ValueError for an invalid URL, token or timeout.
 
-        `connect` and `sleep` are the blocking or the asyncio functions, `timeout` is in seconds, and `token` is a
-        bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost. `per_owner` is
-        the class that keeps pools apart: `PerProcess` for each process, or `PerLoop` for each event loop.
+        `connect`, `sleep` and `semaphore` are the blocking or the asyncio forms, `timeout` is in seconds, and `token`
+        is a bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost.
+        `per_owner` keeps pools and queues apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         `on_warning` gets the node's warnings, which are otherwise logged.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
@@ -303,10 +312,11 @@ class Connections:
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._arguments = connect, sleep, url, timeout, token, per_owner, on_warning
+        self._arguments = connect, sleep, semaphore, url, timeout, token, per_owner, on_warning
         self._on_warning = on_warning or log_once
         self._connect = connect
         self.sleep = sleep
+        self._semaphore = semaphore
         if url is None:
             url = os.environ.get("GOSSIPCAR_URL") or None
         self._address = _parse_url(url) if url is not None else None
@@ -315,12 +325,17 @@ class Connections:
         self.timeout = HANG_SECONDS if timeout is None else timeout
         self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
-        self._pools = per_owner(Pool)
+        self._pools: PerProcess[Pool[Connection]] = per_owner(Pool)
+        self._queues: PerProcess[RequestQueue] = per_owner(partial(RequestQueue, semaphore))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
         # gave no URL, the unpickled object then searches again on the machine where it is unpickled.
-        return type(self), self._arguments
+        return Connections, self._arguments
+
+    def copy(self) -> Connections:
+        """Returns connections to the same node that have a pool and a queue of their own."""
+        return Connections(*self._arguments)
 
     async def send(self, request: HttpRequest) -> HttpResponse:
         """Sends a request and returns its response.
@@ -328,7 +343,7 @@ class Connections:
         Raises NotReachable if no node answers, RequestRefused for an error status, and NotConfirmed for too few acks.
         """
         try:
-            response = await self._get_response(request)
+            response = await self._queues.get().run(partial(self._get_response, request))
         except OSError as error:
             raise self._not_reachable(error) from error
         self._report_warnings(response.headers)
@@ -395,7 +410,7 @@ class Connections:
 
         A node answers this request even while it is bootstrapping.
         """
-        candidate = Connections(self._connect, self.sleep, url, seconds)
+        candidate = Connections(self._connect, self.sleep, self._semaphore, url, seconds)
         try:
             response = await candidate.send(HttpRequest("GET", "/stats"))
         except RequestRefused as refused:

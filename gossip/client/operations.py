@@ -92,12 +92,7 @@ class Operations:
 
     async def get(self, key: str) -> bytes | None:
         """Returns the value of a key, or None if the key is absent."""
-        response = await self._request("GET", _path(key))
-        if not response.found:
-            return None
-        # Require the ETag header, so that a page from another web server is not mistaken for a value.
-        response.header("ETag")
-        return response.body
+        return _value_in(await self._request("GET", _path(key)))
 
     async def get_many(self, keys: Iterable[str]) -> dict[str, bytes]:
         """Returns the values of `keys` as a dict, leaving out absent keys. The values may total up to 16 MiB."""
@@ -194,7 +189,7 @@ class Operations:
         found = False
         for batch in _batches(keys):
             response = await self._request("DELETE", "/map", headers=headers, wait=wait, timeout=wait_timeout, k=batch)
-            found |= response.found
+            found |= response.expect(202, 204, 404).found
         return found
 
     async def delete_prefix(self, prefix: str) -> int:
@@ -227,7 +222,7 @@ class Operations:
         )
         if response.status == 202:
             raise NotConfirmed(response.confirmed or 0, response.body)
-        return response.body if response.found else None
+        return _value_in(response)
 
     async def add(
         self,
@@ -304,7 +299,8 @@ class Operations:
 
         >>> client.publish("news", "hello")
         """
-        await self._request("POST", "/publish", encode_value(data), channel=channel)
+        response = await self._request("POST", "/publish", encode_value(data), channel=channel)
+        response.expect(204)
 
     async def get_or_compute(
         self,
@@ -521,6 +517,15 @@ def _to_query(value: object) -> object:
         # Format floats in fixed-point notation, because nodes reject exponents such as 1e-05.
         return f"{value:.6f}"
     return [*value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+
+
+def _value_in(response: HttpResponse) -> bytes | None:
+    """Returns the value that a response has as its body, or None if the key is absent."""
+    if not response.found:
+        return None
+    # Require the ETag header, so that a page from another web server is not mistaken for a value.
+    response.header("ETag")
+    return response.body
 
 
 def _path(key: str) -> str:

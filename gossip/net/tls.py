@@ -47,10 +47,11 @@ class ServerTls(NamedTuple):
         assert isinstance(client, ssl.SSLSocket)
         ends_at = time.monotonic() + limits.tls_seconds
         client.settimeout(limits.handshake_seconds)
+        client_ip = connection.client_ip  # a failed handshake may leave the socket without its address
         try:
             client.do_handshake()
         except OSError as error:
-            self.failed(f"TLS handshake with {connection.client_ip} failed: {error}")
+            self.failed(f"TLS handshake with {client_ip} failed: {error}")
             if isinstance(error, ssl.SSLError):  # the client should be able to read the TLS alert that it was sent
                 _linger(connection, limits.drain_seconds)
             raise

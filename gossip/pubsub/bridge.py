@@ -38,8 +38,8 @@ class Bridge:
         """Maximum bytes of a publication's payload and channel name together."""
         setting = "MAX_VALUE_BYTES" if limits.value_bytes <= self.batches.limit else "MAX_STORE_BYTES"
         self.too_long = (
-            f"the message is too long (limit {self.max_message_bytes} bytes with its channel); write it to the map and "
-            f"publish its key, or raise {setting}"
+            f"the message is too long (limit {self.max_message_bytes} bytes with its channel); publish a shorter "
+            f"one, or raise {setting}"
         )
         """The error message for a longer publication."""
         self._store = store

@@ -229,6 +229,16 @@ def test_closed_watch_no_longer_counts_as_a_watcher() -> None:
         wait_until(lambda: can_watch(client))
 
 
+def test_threads_wait_for_one_of_32_connections() -> None:
+    with RunningNode() as node, Client(node.url, timeout=60) as client, ThreadPoolExecutor(100) as pool:
+        stop(node)
+        totals = pool.map(client.add, ["hits"] * 100)
+        wait_until(lambda: sockets_to(node.client_port) >= 32)
+        connections = sockets_to(node.client_port)
+        node.process.send_signal(signal.SIGCONT)
+        assert (connections, sorted(totals)) == (32, [*range(1, 101)])
+
+
 def test_connections_of_a_burst_are_closed_soon_after_the_node_has_closed_them() -> None:
     with RunningNode("--idle-seconds=1") as node, Client(node.url, timeout=60) as client:
         stop(node)  # so that no read ends, and leaves its connection to the next

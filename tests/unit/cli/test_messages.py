@@ -55,7 +55,7 @@ def test_warning_of_several_pages_is_printed_once() -> None:
         assert run_command(node.url, "keys") == (0, b"a\nb\n", "gossipcar: warning: mind this\n")
 
 
-@pytest.mark.parametrize("etag", ['"17-ab"\r', "17-ab\r", ' "17-ab"\r\n'])
+@pytest.mark.parametrize("etag", ['"17-ab"\r', "17-ab\r", ' "17-ab"\r\n', 'ETag: "17-ab"\r'])
 def test_etag_that_was_cut_from_headers_works(etag) -> None:
     with scripted_node([response(204, b"", 'ETag: "18-ab"')]) as node:
         assert run_command(node.url, "put", "k", "2", "--if-match", etag) == (0, b"", "")

@@ -5,6 +5,7 @@ import pytest
 
 from gossip.client import Client, ConditionFailed, Entry, ManyWritten, NotConfirmed, RequestRefused, Written
 from tests.support.scripted_node import response, scripted_node
+from tests.unit.client.calls import ETAG
 
 ABSENT = response(404, b"none of the keys asked for is in the map\n")
 ENTRY = {"value": "1", "stamp": 17, "origin": "ab", "expiry": None}
@@ -57,7 +58,7 @@ def test_keys_with_a_prefix_are_deleted_in_batches() -> None:
 
 
 def test_take_returns_the_value_or_none() -> None:
-    with scripted_node([response(200, b"ann"), ABSENT]) as node, Client(node.url) as client:
+    with scripted_node([response(200, b"ann", ETAG), ABSENT]) as node, Client(node.url) as client:
         assert (client.take("a/b"), client.take("a/b")) == (b"ann", None)
         assert node.lines == ["POST /take?k=a%2Fb"] * 2
 
@@ -236,7 +237,7 @@ def test_invalid_wait_timeout_is_left_to_the_node_to_reject(seconds: float) -> N
 
 
 def test_take_and_renew_wait_for_acks() -> None:
-    replies = [response(200, b"ann"), response(204, b"", 'ETag: "17-ab"'), response(202, b"bob", "Gossip-Confirmed: 1")]
+    replies = [response(200, b"ann", ETAG), response(204, b"", ETAG), response(202, b"bob", "Gossip-Confirmed: 1")]
     with scripted_node(replies) as node, Client(node.url) as client:
         assert client.take("a", wait="all") == b"ann"
         assert client.renew("a", 60, wait=2, wait_timeout=3) == '"17-ab"'

@@ -151,6 +151,9 @@ def test_body_without_a_length(answer: bytes) -> None:
         lambda client: list(client.export_records()),
         lambda client: client.import_records(b""),
         lambda client: client.stats(),
+        lambda client: client.take("a"),
+        lambda client: client.delete("a"),
+        lambda client: client.publish("a", "1"),
         lambda client: client.watch(),
     ],
 )
