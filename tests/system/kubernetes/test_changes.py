@@ -14,15 +14,16 @@ def test_first_pods_share_their_writes(application: Application) -> None:
     application.assert_nobody_noticed()
 
 
-def test_rollout_and_undo(application: Application) -> None:
+def test_rollout_and_undo(application: Application, is_full_run: bool) -> None:
     before = application.pod_names()
     application.run("set", "env", f"deployment/{NAME}", "-c", "gossipcar", "GOSSIP_INTERVAL=0.5")
     application.wait()
     assert not {*before} & {*application.pod_names()}
     application.assert_nobody_noticed()
-    application.run("rollout", "undo", f"deployment/{NAME}")
-    application.wait()
-    application.assert_nobody_noticed()
+    if is_full_run:  # the undo is a second rollout of the same image
+        application.run("rollout", "undo", f"deployment/{NAME}")
+        application.wait()
+        application.assert_nobody_noticed()
 
 
 @pytest.mark.release
