@@ -1,1 +1,1 @@
-"""The resources of the node's container: its limits, and the memory that the process holds."""
+"""Reads the container's CPU and memory limits from its cgroups, and returns freed memory to the system."""

@@ -1,1 +1,1 @@
-"""What a node records about itself: logs, metrics, and warnings before a limit is hit."""
+"""A node's logging, its Prometheus metrics, and its warnings when 80 % of a limit is used."""

@@ -81,7 +81,7 @@ def note(limit: Limit, used: float, maximum: float, key: bytes = b"") -> None:
 
 
 def clear(limit: Limit) -> None:
-    """Ends the report of a limit before `REMEMBER_SECONDS` have passed, because its cause is gone for good."""
+    """Resets a limit's ratio to 0 before `REMEMBER_SECONDS` have passed, as after a certificate's renewal."""
     _latest.pop(limit, None)
 
 

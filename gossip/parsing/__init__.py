@@ -1,1 +1,1 @@
-"""Parsers for what people type: addresses, numbers with units, names of JSON fields, and misspelled names."""
+"""Parsers for user input: addresses, sizes, durations and JSON field names; also suggestions for misspelled names."""
