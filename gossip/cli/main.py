@@ -61,8 +61,8 @@ _DOCTOR = (
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
 _IMPORT = (
-    "Write the keys of an export, or of a running Redis, to the map. From Redis, it copies strings, hashes and sets "
-    "with their TTLs, and reports the keys that it skips. Imported keys replace newer values and bring back deleted "
+    "Write the keys of an export, or of a running Redis, to the map. From Redis, it copies the keys with their TTLs, "
+    "and reports those that it skips, such as lists. Imported keys replace newer values and bring back deleted "
     "keys, unless you give --skip-existing; other keys stay."
 )
 _IMPORT_STATUSES = (

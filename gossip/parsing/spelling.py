@@ -1,7 +1,7 @@
-"""Finds the name that a user probably meant by a misspelled one."""
+"""Names in messages to users: finds the one that a misspelled name probably means, and lists several."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 
 def most_similar(word: str, candidates: Iterable[str], cutoff: float) -> str | None:
@@ -19,3 +19,8 @@ def most_similar(word: str, candidates: Iterable[str], cutoff: float) -> str | N
 def fold(name: str) -> str:
     """Returns what all spellings of a name share: `skip_existing`, `skip-existing` and `SkipExisting` fold alike."""
     return name.lower().replace("_", "").replace("-", "")
+
+
+def enumeration(names: Sequence[str], conjunction: str) -> str:
+    """Returns two or more names as a sentence lists them, such as `a, b or c`."""
+    return f"{', '.join(names[:-1])} {conjunction} {names[-1]}"

@@ -3,14 +3,12 @@
 from enum import Enum
 from typing import NamedTuple
 
+from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
 from gossip.store.entries.collection import encoded_bytes
 from gossip.store.entries.entry import MAX_KEY_BYTES
-from gossip.store.entries.value_types import STRING, VALUE_TYPES
+from gossip.store.entries.value_types import ALL_TYPES, STRING
 from gossip.store.keys.databases import DATABASES, database_prefix, prefix_of_database
-
-TYPES = {value_type.name: value_type for value_type in VALUE_TYPES}
-"""The types that the map has, by the names that Redis' TYPE returns."""
 
 MEMORY_SAMPLES = 500
 """Number of fields that MEMORY USAGE examines. Its result is exact for a collection that has no more."""
@@ -26,13 +24,13 @@ class Key(NamedTuple):
     database: int
     name: bytes
     type: str
-    """The reply to TYPE, such as `string` or `zset`; empty if the user may not read the key."""
+    """The reply to TYPE, such as `string` or `list`; empty if the user may not read the key."""
     ttl_millis: int | None = None
     """None without a TTL."""
     length: int = 0
-    """The bytes of a string, or the number of fields of a hash or set; 0 for other types."""
+    """The bytes of a string, or the number of fields of a collection; 0 for other types."""
     memory_bytes: int | None = None
-    """Redis' memory for a hash or set, by MEMORY USAGE; None for other types, or if the source won't tell."""
+    """Redis' memory for a collection, by MEMORY USAGE; None for other types, or if the source won't tell."""
 
     @property
     def in_map(self) -> bytes:
@@ -41,7 +39,7 @@ class Key(NamedTuple):
 
     @property
     def min_value_bytes(self) -> int:
-        """The size of a string. For a hash or set, a lower bound for its size in the map; `values.py` has the size."""
+        """The size of a string. For a collection, a lower bound for its size in the map; `values.py` has the size."""
         return self.length if self.type == STRING.name else EMPTY_COLLECTION_BYTES + 2 * self.length
 
     def __str__(self) -> str:
@@ -59,7 +57,7 @@ class Obstacle(Enum):
 
     FORBIDDEN = "the user may not read them"
     DATABASE = f"only databases 0 to {DATABASES - 1} are supported"
-    TYPE = "only strings, hashes and sets are supported"
+    TYPE = f"only {ALL_TYPES} are supported"
     EMPTY_NAME = "the name is empty"
     LONG_NAME = f"the name is longer than {MAX_KEY_BYTES:,} bytes"
     BINARY_NAME = "the name is not UTF-8, or begins with a zero byte"
@@ -83,7 +81,7 @@ def find_obstacle(key: Key, max_value_bytes: int) -> Obstacle | None:
         return Obstacle.FORBIDDEN
     if key.database >= DATABASES:
         return Obstacle.DATABASE
-    if key.type not in TYPES:
+    if key.type not in SOURCE_TYPES:
         return Obstacle.TYPE
     try:
         check_key(key.in_map)

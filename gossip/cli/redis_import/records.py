@@ -7,8 +7,9 @@ from collections.abc import Iterator
 
 from gossip.cli.export_file import BATCH_BYTES, BATCH_LINES, Batch
 from gossip.cli.progress import count_keys
-from gossip.cli.redis_import.keys import TYPES, Key, Obstacle
+from gossip.cli.redis_import.keys import Key, Obstacle
 from gossip.cli.redis_import.server import Server
+from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.cli.redis_import.values import Value, ValueReader
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.entry import Entry
@@ -77,7 +78,7 @@ def read_batches(server: Server, max_value_bytes: int, skipped: Skipped) -> Iter
 def _record(key: Key, value: Value) -> bytes:
     """Returns the record that `export` would write if a Redis client had written the key to a node."""
     # Records have the attributes of `volatile-lru`. The importing node applies its own policy.
-    entry = Entry(0, 0, value.data, VOLATILE_LRU.make_attributes(value.expires_at, TYPES[key.type]))
+    entry = Entry(0, 0, value.data, VOLATILE_LRU.make_attributes(value.expires_at, SOURCE_TYPES[key.type].value_type))
     fields = {
         "key": key.in_map.decode(),
         "expiry": value.expires_at,

@@ -16,7 +16,9 @@ from gossip.cli.redis_import.connection import (
     Reply,
 )
 from gossip.cli.redis_import.keys import MEMORY_SAMPLES, Key
+from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.cli.redis_import.url import AUTH_VARIABLE, NO_CLUSTER, NO_SENTINEL, RedisUrl
+from gossip.store.entries.value_types import STRING
 
 T = TypeVar("T")
 
@@ -26,7 +28,6 @@ SCAN_COUNT = 250
 _MAX_PROBED_DATABASES = 1_024
 """Number of databases that are tried one by one if INFO is forbidden."""
 
-_LENGTH_COMMANDS = {"string": "STRLEN", "hash": "HLEN", "set": "SCARD"}
 _CLUSTER_ERRORS = ("MOVED", "ASK", "CLUSTERDOWN")
 _COMMAND_ERRORS = ("ERR", "NOPERM", "WRONGTYPE", "NOPROTO")
 """The codes of errors that concern one command. Any other, such as LOADING, says that the source can't be read."""
@@ -113,8 +114,12 @@ class Server:
         if isinstance(reply, ErrorReply):
             advice = f"; give the user the rights {_RIGHTS}" if reply.code == "NOPERM" else ""
             raise SourceError(f"{self.url.address} refused {command}: {reply.text}{advice}")
-        problem = "too long" if reply is TOO_LONG else "not that of a Redis server"
-        raise SourceError(f"the reply of {self.url.address} to {command} is {problem}")
+        raise self.bad_reply(command, is_too_long=reply is TOO_LONG)
+
+    def bad_reply(self, command: str, is_too_long: bool = False) -> SourceError:
+        """Returns the error for a reply to `command` that the import can't use."""
+        problem = "too long" if is_too_long else "not that of a Redis server"
+        return SourceError(f"the reply of {self.url.address} to {command} is {problem}")
 
     def info(self, section: str) -> dict[str, str] | None:
         """Returns the fields of a section of INFO; None if the source won't tell."""
@@ -164,10 +169,13 @@ class Server:
                     break
 
     def expect_page(self, reply: Reply, command: str) -> tuple[bytes, list[bytes]]:
-        """Returns (cursor, strings) from the reply to SCAN, HSCAN or SSCAN."""
+        """Returns (cursor, strings) from the reply to SCAN, or to a command such as HSCAN."""
         cursor, strings, *_ = *self.expect(list, reply, command), None, None
-        strings = [self.expect(bytes, string, command) for string in self.expect(list, strings, command)]
-        return self.expect(bytes, cursor, command), strings
+        return self.expect(bytes, cursor, command), self.expect_strings(strings, command)
+
+    def expect_strings(self, reply: Reply, command: str) -> list[bytes]:
+        """Returns the reply to a command such as HGETALL. Raises SourceError unless it is an array of strings."""
+        return [self.expect(bytes, string, command) for string in self.expect(list, reply, command)]
 
     def _describe(self, names: Sequence[bytes]) -> list[Key]:
         """Returns what the source says about these keys. Leaves out those that no longer exist."""
@@ -181,24 +189,24 @@ class Server:
         return self._measure(keys)
 
     def _measure(self, keys: Sequence[Key]) -> list[Key]:
-        """Returns the keys with their lengths, and for hashes and sets with their memory."""
+        """Returns the keys with their lengths, and for collections with their memory."""
         commands: list[Command] = []
         for key in keys:
-            if key.type in _LENGTH_COMMANDS:
-                commands.append((_LENGTH_COMMANDS[key.type], key.name))
-                if key.type != "string":
+            if key.type in SOURCE_TYPES:
+                commands.append((SOURCE_TYPES[key.type].length_command, key.name))
+                if key.type != STRING.name:
                     commands.append(("MEMORY", "USAGE", key.name, "SAMPLES", MEMORY_SAMPLES))
         replies, measured = iter(self.pipeline(commands)), []
         for key in keys:
-            if key.type not in _LENGTH_COMMANDS:
+            if key.type not in SOURCE_TYPES:
                 measured.append(key)
                 continue
-            length, memory = next(replies), None if key.type == "string" else next(replies)
+            length, memory = next(replies), None if key.type == STRING.name else next(replies)
             if is_forbidden_key(length):
                 measured.append(key._replace(type=""))
                 continue
             # If the type has just changed, reading the value will show that.
-            length = 0 if is_wrong_type(length) else self.expect(int, length, _LENGTH_COMMANDS[key.type])
+            length = 0 if is_wrong_type(length) else self.expect(int, length, SOURCE_TYPES[key.type].length_command)
             measured.append(key._replace(length=length, memory_bytes=memory if isinstance(memory, int) else None))
         return measured
 

@@ -4,13 +4,14 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from gossip.cli.redis_import.connection import TOO_LONG, Reply
-from gossip.cli.redis_import.keys import EMPTY_COLLECTION_BYTES, TYPES, Key, Obstacle, find_obstacle
+from gossip.cli.redis_import.connection import TOO_LONG, Command, Reply
+from gossip.cli.redis_import.keys import EMPTY_COLLECTION_BYTES, Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server, is_forbidden_key, is_wrong_type
+from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.clock import MICROS, UnixMicros, wall_micros
 from gossip.store.entries.collection import DamagedCollection, Fields
 from gossip.store.entries.entry import MAX_TTL_SECONDS
-from gossip.store.entries.value_types import HASH, SET, STRING
+from gossip.store.entries.value_types import HASH, STRING
 
 GROUP_BYTES = 256 * 1024
 """The values that one pipeline asks for have about this many bytes together. A larger value is read alone."""
@@ -19,10 +20,7 @@ PAGE_FIELDS = 500
 """The most fields that one command asks for. A collection that has more is read in pages, and so not atomically."""
 
 _UNKNOWN_BYTES = GROUP_BYTES // 8
-"""The assumed size of a hash or set if the source won't tell."""
-
-_READ_COMMANDS = {STRING.name: "GET", HASH.name: "HGETALL", SET.name: "SMEMBERS"}
-_PAGE_COMMANDS = {HASH.name: "HSCAN", SET.name: "SSCAN"}
+"""The assumed size of a collection if the source won't tell."""
 
 _HAS_FIELD_TTLS = re.compile("(?:subexpiry|keys_with_volatile_items)=[1-9]")
 """Matches a database's line in INFO, of Redis or of Valkey, if one of its hashes has a field with a TTL."""
@@ -66,7 +64,10 @@ class ValueReader:
         yield from self._read_group(group)
 
     def _read_group(self, keys: Sequence[Key]) -> Iterator[tuple[Key, Value | Obstacle]]:
-        commands = [(command, key.name) for key in keys for command in (_READ_COMMANDS[key.type], "PTTL")]
+        commands: list[Command] = []
+        for key in keys:
+            row = SOURCE_TYPES[key.type]
+            commands += (row.read_command, key.name, *row.read_options), ("PTTL", key.name)
         asked_at = wall_micros()
         replies = self._server.pipeline(commands, self._max_bytes)
         found = [*zip(keys, replies[::2], replies[1::2], strict=True)]
@@ -75,16 +76,26 @@ class ValueReader:
             if obstacle := Obstacle.FIELD_TTLS if key in with_field_ttls else _obstacle_in(reply):
                 yield key, obstacle
             elif reply not in (None, []):
-                command = _READ_COMMANDS[key.type]
-                if key.type == STRING.name:
-                    data = self._server.expect(bytes, reply, command)
-                else:
-                    data = Fields.of(_as_fields(key, self._server.expect(list, reply, command))).encoded
-                yield from self._with_ttl(key, data, ttl, asked_at)
+                yield from self._with_ttl(key, self._encode(key, reply), ttl, asked_at)
+
+    def _encode(self, key: Key, reply: Reply) -> bytes:
+        """Returns the value that the map stores for a reply that has a key's whole value."""
+        row = SOURCE_TYPES[key.type]
+        if row.value_type is STRING:
+            return self._server.expect(bytes, reply, row.read_command)
+        page = row.encode_page(self._server.expect_strings(reply, row.read_command))
+        return self._join(key, [page], row.read_command).encoded
+
+    def _join(self, key: Key, pages: Sequence[Fields], command: str) -> Fields:
+        try:
+            return SOURCE_TYPES[key.type].join_pages(pages)
+        except DamagedCollection:
+            raise self._server.bad_reply(command) from None
 
     def _read_in_pages(self, key: Key) -> Iterator[tuple[Key, Value | Obstacle]]:
-        """Reads a hash or set with many fields or much memory, but only until it is over the limit."""
-        command, cursor = _PAGE_COMMANDS[key.type], b"0"
+        """Reads a collection with many fields or much memory, but only until it is over the limit."""
+        row = SOURCE_TYPES[key.type]
+        command, cursor = row.page_command, b"0"
         pages: list[Fields] = []
         size = EMPTY_COLLECTION_BYTES
         count = max(1, min(PAGE_FIELDS, GROUP_BYTES * key.length // (key.memory_bytes or 1)))
@@ -95,7 +106,7 @@ class ValueReader:
             cursor, strings = self._server.expect_page(reply, command)
             if not strings:  # a table that once had far more fields is mostly empty
                 count = min(PAGE_FIELDS, 2 * count)
-            pages.append(Fields.of(_as_fields(key, strings)))
+            pages.append(row.encode_page(strings))
             size += len(pages[-1].encoded) - EMPTY_COLLECTION_BYTES
             if self._with_field_ttls([(key, strings)]):
                 obstacle = Obstacle.FIELD_TTLS
@@ -105,7 +116,7 @@ class ValueReader:
                 break
         if obstacle:
             yield key, obstacle
-        elif fields := _join(pages):
+        elif fields := self._join(key, pages, command):
             asked_at = wall_micros()
             yield from self._with_ttl(key, fields.encoded, self._server.call("PTTL", key.name), asked_at)
 
@@ -122,7 +133,7 @@ class ValueReader:
         """Returns the hashes in which one of the given fields has a TTL. Each field is followed by its value."""
         if not self._may_have_field_ttls:
             return set()
-        hashes = [(key, strings[::2]) for key, strings in collections if strings and TYPES[key.type] is HASH]
+        hashes = [(key, strings[::2]) for key, strings in collections if strings and key.type == HASH.name]
         replies = self._server.pipeline([("HPTTL", key.name, "FIELDS", len(names), *names) for key, names in hashes])
         if any("unknown command" in getattr(reply, "text", "") for reply in replies):  # before Redis 7.4
             self._may_have_field_ttls = False
@@ -139,22 +150,3 @@ def _obstacle_in(reply: Reply) -> Obstacle | None:
     if is_forbidden_key(reply):
         return Obstacle.FORBIDDEN
     return Obstacle.CHANGED if is_wrong_type(reply) else None
-
-
-def _join(pages: Sequence[Fields]) -> Fields:
-    """Returns the fields of all pages, each once. Unlike a dict, this needs no object for each field."""
-    fields = Fields.concatenate(pages)
-    try:
-        fields.check()
-    except DamagedCollection:  # the source has repeated a field, which is rare, so this way may be slow
-        fields = Fields()
-        for page in pages:
-            fields = fields.updated(dict(page.items()))
-    return fields
-
-
-def _as_fields(key: Key, strings: Sequence[bytes]) -> dict[bytes, bytes]:
-    """Returns the fields in a reply: a hash's with their values, or a set's members with empty values."""
-    if TYPES[key.type] is SET:
-        return dict.fromkeys(strings, b"")
-    return dict(zip(strings[::2], strings[1::2], strict=False))

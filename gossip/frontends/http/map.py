@@ -123,7 +123,7 @@ def _response_bytes(entries: Sequence[Entry]) -> int:
 
 
 def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
-    """Moves the request to a worker thread and acquires memory, if the entries have large hashes or sets to convert.
+    """Moves the request to a worker thread and acquires memory, if the entries have large collections to convert.
 
     Raises HttpError 422 if they are too large for one response.
     """
@@ -133,7 +133,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
     if len(entries) > 1:
         near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_BYTES)
         if size > MAX_JSON_BYTES:
-            raise HttpError(422, "the hashes and sets are too large for one response; read fewer keys at once")
+            raise HttpError(422, "the collections are too large for one response; read fewer keys at once")
     require_worker()
     request.acquire_memory(_response_bytes(entries))
 

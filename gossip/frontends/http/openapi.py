@@ -21,6 +21,8 @@ from gossip.frontends.http.formats.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.frontends.http.parameters import COUNT, FORMAT, KEY, SECONDS_TO_LIVE, STRING, Parameter, Spec, array
 from gossip.frontends.http.reports.status import HTML
 from gossip.net.http.response import OCTET_STREAM, TEXT
+from gossip.parsing.spelling import enumeration
+from gossip.store.entries.value_types import COLLECTION_TYPES
 
 Query = list[Spec]
 """The OpenAPI form of a route's query parameters."""
@@ -35,7 +37,11 @@ ORIGIN: Spec = {
     "description": "ID of the node that wrote it; a node gets a new ID when it starts",
 }
 FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$"}
-VALUE_TYPE: Spec = {"type": "string", "description": "`hash` or `set` if the value is the JSON of a Redis hash or set"}
+_COLLECTION_NAMES = enumeration([f"`{each.name}`" for each in COLLECTION_TYPES], "or")
+VALUE_TYPE: Spec = {
+    "type": "string",
+    "description": f"{_COLLECTION_NAMES} if the value is the JSON of a Redis collection",
+}
 BASE64: Spec = {
     "type": "string",
     "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",

@@ -220,7 +220,7 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
     entry = Entry(stamp=0, origin=0, value=item.value, attributes=attributes)
     value_type, attributes = entry.value_type, POLICIES[store.eviction_policy].converted(entry)
     if not value_type.is_intact(item.value):
-        raise HttpError(422, "this hash or set is damaged; remove the line, or export again")
+        raise HttpError(422, f"this {value_type.noun} is damaged; remove the line, or export again")
     return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))
 
 

@@ -29,6 +29,7 @@ from gossip.net.http.response import HttpError, Response, text_response
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS
+from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
     IsCounter,
@@ -92,7 +93,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
     NotAnInteger: _always(409, "you can't add to the value: it is not a whole number, or it has spaces or line breaks"),
     OutOfRange: _always(409, "the total would be out of range; add less"),
     IsCounter: _always(409, "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"),
-    DamagedCollection: _always(409, "the key holds a damaged hash or set; delete it"),
+    DamagedCollection: _always(409, f"the key holds a damaged {ANY_COLLECTION}; delete it"),
     PublicationTooLong: lambda _, error: HttpError(413, str(error)),
     PublishBufferFull: _always(503, _TOO_MANY_MESSAGES),
 }

@@ -7,7 +7,7 @@ Invariants:
 - Conditions: `add`, `replace`, `cas`, `append` and `prepend` check only the keyspace that they are given. To have one
   winner among all nodes, the executor runs them as atomic commands.
 - Counters: `incr` and `decr` change a PN-counter CRDT, so that increments at several nodes add up.
-- Strings only: a hash or set of a Redis client is a miss, as for Redis' MGET. `set`, `touch` and `delete` still apply.
+- Strings only: a collection of a Redis client is a miss, as for Redis' MGET. `set`, `touch` and `delete` still apply.
 """
 
 import re
@@ -36,7 +36,7 @@ from gossip.observability.metrics import LabelledCounter
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
-from gossip.store.entries.value_types import STRING
+from gossip.store.entries.value_types import ANY_COLLECTION, STRING
 from gossip.store.errors import (
     ConditionFailed,
     IsCounter,
@@ -70,7 +70,7 @@ REFUSALS: dict[type[WriteRefused], bytes | Callable[[Any], bytes]] = {
     NotAnInteger: NOT_A_NUMBER,
     OutOfRange: NOT_A_NUMBER,
     IsCounter: NOT_STORED,
-    DamagedCollection: b"SERVER_ERROR the key holds a damaged hash or set; delete it",
+    DamagedCollection: f"SERVER_ERROR the key holds a damaged {ANY_COLLECTION}; delete it".encode(),
     PublicationTooLong: TOO_LARGE,
     PublishBufferFull: b"SERVER_ERROR too many messages were published at once",
 }

@@ -88,7 +88,7 @@ class Entry(NamedTuple):
 
     @property
     def value_type(self) -> ValueType:
-        """Whether the value is a string, a hash or a set."""
+        """The value's row in the table of types."""
         return STRING if len(self.attributes) < MIN_TYPED_BYTES else type_of(self.value or b"", self.attributes)
 
     @property

@@ -1,10 +1,11 @@
-"""The table of value types: string, hash and set. A counter is a string.
+"""The table of value types. A counter is a string, and each other type is a *collection* (`collection.py`).
 
-A new type is a row here, and the commands that edit it. Each front end then shows it, or refuses it, by this table.
+A new type is a row here, a row in the import from Redis, and the commands that edit it. Each front end then shows it,
+or refuses it, by this table. `tests/unit/test_value_types.py` fails for each place that lacks it.
 
 Invariants:
 
-- Typed by attributes: an entry's content type says that it is a hash or a set, so no string can be mistaken for one.
+- Typed by attributes: an entry's content type says that it is a collection, so no string can be mistaken for one.
   Nodes of earlier releases keep the content type, and so do export and import.
 - Any bytes are safe: a node of an earlier release lets HTTP clients write any value with these content types. Without a
   matching header the value is a string. Other damage raises DamagedCollection when the whole collection is decoded.
@@ -17,6 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from gossip.parsing.spelling import enumeration
 from gossip.store.entries.attributes import content_type_of, encode_attributes
 from gossip.store.entries.collection import DamagedCollection, Fields, has_header
 
@@ -32,9 +34,14 @@ class ValueType:
 
     name: str
     """The name that Redis' TYPE returns."""
+    noun: str
+    """The type's name in messages."""
+    plural: str
     content_type: bytes = b""
     """The content type that marks a value of this type; empty for a string, which may have any other."""
     fields_to_json: Callable[[Fields], bytes] | None = None
+    check_fields: Callable[[Fields], None] = Fields.check
+    """Raises DamagedCollection unless the fields are a collection of this type."""
 
     def to_json(self, value: bytes | None) -> bytes | None:
         """Returns the JSON that HTTP clients see of a collection; None for a string or a damaged collection."""
@@ -47,7 +54,7 @@ class ValueType:
         """Whether a value of this type is a string, or a collection without damage."""
         with suppress(DamagedCollection):
             if self is not STRING:
-                Fields(value).check()
+                self.check_fields(Fields(value))
             return True
         return False
 
@@ -93,12 +100,20 @@ def _text_or_base64(data: bytes) -> str | dict[str, str]:
 
 
 VALUE_TYPES = STRING, HASH, SET = (
-    ValueType("string"),
-    ValueType("hash", _CONTENT_TYPE_PREFIX + b"hash", _hash_to_json),
-    ValueType("set", _CONTENT_TYPE_PREFIX + b"set", _set_to_json),
+    ValueType("string", "string", "strings"),
+    ValueType("hash", "hash", "hashes", _CONTENT_TYPE_PREFIX + b"hash", _hash_to_json),
+    ValueType("set", "set", "sets", _CONTENT_TYPE_PREFIX + b"set", _set_to_json),
 )
 
-TYPES_BY_CONTENT_TYPE = {each.content_type: each for each in VALUE_TYPES if each is not STRING}
+COLLECTION_TYPES = tuple(each for each in VALUE_TYPES if each is not STRING)
+
+TYPES_BY_CONTENT_TYPE = {each.content_type: each for each in COLLECTION_TYPES}
+
+ALL_TYPES = enumeration([each.plural for each in VALUE_TYPES], "and")
+"""The words with which a message lists the types: `strings, hashes, …`."""
+
+ANY_COLLECTION = enumeration([each.noun for each in COLLECTION_TYPES], "or")
+"""The words with which a message names a collection of an unknown type: `hash, set, …`."""
 
 MIN_TYPED_BYTES = len(encode_attributes(content_type=min(TYPES_BY_CONTENT_TYPE, key=len)))
 """A value with fewer bytes of attributes is a string."""

@@ -57,7 +57,7 @@ class Facts:
     near_limit: Group = field(default_factory=Group)
     """Importable keys whose value is near or over MAX_VALUE_BYTES. The sizes count only the values, not the keys."""
     crowded: Group = field(default_factory=Group)
-    """The hashes and sets with more than `MANY_MEMBERS`. The sizes count members."""
+    """The collections with more than `MANY_MEMBERS`. The sizes count members."""
     over_limit: int = 0
     """The number of stored keys whose value is over MAX_VALUE_BYTES."""
     refused_types: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))

@@ -1,12 +1,13 @@
-"""Reads the facts about the source. Of the values, it fetches only hashes and sets, whose size no command tells."""
+"""Reads the facts about the source. Of the values, it fetches only collections, whose size no command tells."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.cli.redis_import import SourceError, SourceNotReachable
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts
-from gossip.cli.redis_import.keys import TYPES, Key, Obstacle, find_obstacle
+from gossip.cli.redis_import.keys import Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server
+from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.cli.redis_import.values import ValueReader
 from gossip.observability.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
@@ -72,7 +73,7 @@ def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int) -
     elif isinstance(size, Obstacle):
         facts.obstacles[size].add(key)
     else:
-        facts.stored[TYPES[key.type], key.ttl_millis is not None].add(key, len(key.in_map) + size)
+        facts.stored[SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None].add(key, len(key.in_map) + size)
         if key.type != STRING.name and key.length > MANY_MEMBERS:
             facts.crowded.add(key, key.length)
         if size >= WARN_FROM * max_value_bytes:

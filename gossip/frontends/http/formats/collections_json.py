@@ -1,6 +1,6 @@
-"""Shows the hashes and sets of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
+"""Shows the collections of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
 
-- No edits: HTTP can overwrite, renew or delete a hash or set. Only an import can create one.
+- No edits: HTTP can overwrite, renew or delete a collection. Only an import can create one.
 - Off the event loop: decoding takes time for each field, so a worker thread converts large collections.
 """
 
@@ -20,15 +20,14 @@ so that none of them waits until its request times out."""
 
 
 def refuse_marker(content_type: bytes) -> None:
-    """Raises HttpError 422 if a client's content type would mark its value as a hash or a set."""
-    if content_type in TYPES_BY_CONTENT_TYPE:
-        raise HttpError(
-            422, f"the content type {content_type.decode()} is reserved; write hashes and sets on the Redis port"
-        )
+    """Raises HttpError 422 if a client's content type would mark its value as a collection."""
+    if value_type := TYPES_BY_CONTENT_TYPE.get(content_type):
+        remedy = f"write {value_type.plural} on the Redis port"
+        raise HttpError(422, f"the content type {content_type.decode()} is reserved; {remedy}")
 
 
 def collection_json(entry: Entry) -> bytes | None:
-    """Returns a hash as a JSON object and a set as a JSON array, in one line; None for any other value."""
+    """Returns the JSON of a collection, in one line; None for any other value."""
     global _latest
     value, value_type = entry.value or b"", entry.value_type
     latest_value, latest_type, content = _latest
@@ -40,10 +39,10 @@ def collection_json(entry: Entry) -> bytes | None:
 
 
 def shown_value(entry: Entry) -> bytes:
-    """Returns the bytes that an HTTP client reads for an entry: its value, or the JSON of a hash or set."""
+    """Returns the bytes that an HTTP client reads for an entry: its value, or the JSON of a collection."""
     return collection_json(entry) or entry.value or b""
 
 
 def max_collection_bytes(entries: Iterable[Entry]) -> int:
-    """Returns an upper bound in bytes for the JSON of the hashes and sets among the entries."""
+    """Returns an upper bound in bytes for the JSON of the collections among the entries."""
     return MAX_JSON_GROWTH * sum(len(entry.value or b"") for entry in entries if entry.value_type is not STRING)

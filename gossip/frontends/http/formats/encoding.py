@@ -36,7 +36,7 @@ MAX_JSON_BYTES = 32 * 2**20
 _MAX_ESCAPED = 6
 """The most bytes that JSON escaping makes of one byte: a control character becomes `\\u001f`, for example."""
 _MAX_QUOTED_COLLECTION = 2 * MAX_JSON_GROWTH
-"""The most bytes for one stored byte of a hash or set, when its JSON is quoted as a string within other JSON."""
+"""The most bytes for one stored byte of a collection, when its JSON is quoted as a string within other JSON."""
 _KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
 """Upper bounds in bytes for the JSON syntax around a key in a list, and for an entry's field names and metadata."""
 

@@ -1,4 +1,4 @@
-"""The parts that the Redis commands for hashes and for sets share: reading, changing, scanning and sampling.
+"""The parts that the Redis commands for collections share: reading, changing, scanning and sampling.
 
 Invariants:
 
@@ -88,7 +88,7 @@ def store(database: Database, name: bytes, value_type: ValueType, fields: Fields
     # A collection that was written before MAX_VALUE_BYTES was lowered, or at a node with a higher one, may shrink.
     if len(fields.encoded) > keyspace.max_value_bytes and len(fields.encoded) > database.stored_bytes(key):
         raise OverLimit(
-            f"the {value_type.name} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
+            f"the {value_type.noun} would be too large (limit {keyspace.max_value_bytes} bytes); split it over "
             "several keys, or raise MAX_VALUE_BYTES"
         )
     keyspace.put(key, fields.encoded, keyspace.policy.make_attributes(expires_at, value_type))

@@ -1,8 +1,8 @@
 """Redis' numbered databases: the view of the keyspace on which the handlers of the data commands work.
 
-A handler is a function in `strings.py`, `hashes.py`, `sets.py`, `keys.py` or `expiry.py` that is named after its
-command. It takes a `Database` and the command's arguments, and returns the reply. There, a `name` is a key as the
-client sends it, and a `key` includes the database's prefix.
+A handler is a function in a module such as `strings.py` or `hashes.py` that is named after its command. It takes a
+`Database` and the command's arguments, and returns the reply. There, a `name` is a key as the client sends it, and a
+`key` includes the database's prefix.
 
 Invariants:
 

@@ -27,7 +27,7 @@ MAX_LISTED = 250_000
 
 
 def type_(database: Database, name: bytes) -> SimpleString:
-    """TYPE: returns `string`, `hash` or `set`; `none` for a missing key."""
+    """TYPE: returns the name of a value's type, such as `hash`; `none` for a missing key."""
     entry = database.peek(name)
     return SimpleString(_type_name(entry) if entry else b"none")
 

@@ -83,7 +83,7 @@ def getdel(database: Database, name: bytes) -> bytes | None:
 
 
 def _string(entry: Entry | None) -> bytes | None:
-    """Returns an entry's value; None for a missing key. Raises WrongType for a hash or a set."""
+    """Returns an entry's value; None for a missing key. Raises WrongType for a collection."""
     if entry and entry.value_type is not STRING:
         raise WrongType
     return entry.value if entry else None

@@ -3,7 +3,9 @@
 They are refused at their first use, with an error that client libraries raise (see `Unsupported`).
 """
 
-_QUEUES = "use a Redis server for queues and rankings, or store the data in a string, a hash or a set"
+from gossip.store.entries.value_types import ANY_COLLECTION
+
+_QUEUES = f"use a Redis server for queues, or store the data in a string, {ANY_COLLECTION}"
 _KINDS = {
     f"lists; {_QUEUES}": (
         "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "

@@ -1,4 +1,4 @@
-"""Encodes many bulk strings at once: a list of values, or the fields of a hash or set from their stored bytes."""
+"""Encodes many bulk strings at once: a list of values, or the fields of a collection from their stored bytes."""
 
 from collections.abc import Iterator, Sequence
 

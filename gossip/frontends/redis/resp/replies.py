@@ -15,6 +15,7 @@ from gossip.keyspace.keys import InvalidKey, KeyProblem
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.collection import DamagedCollection, Fields
+from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
     IsCounter,
@@ -102,7 +103,7 @@ OVERFLOW = "ERR increment or decrement would overflow"
 _FULL = (
     "OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES on all nodes"
 )
-_DAMAGED = "WRONGTYPE the key holds a damaged hash or set; delete it"
+_DAMAGED = f"WRONGTYPE the key holds a damaged {ANY_COLLECTION}; delete it"
 
 REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     CommandError: detached,
@@ -204,7 +205,7 @@ def encode(reply: Reply, is_resp3: bool, chunks: list[bytes]) -> None:
 
 
 def encode_for_sending(reply: Reply, is_resp3: bool) -> list[Chunk]:
-    """Returns a reply in RESP. A large value, hash or set becomes a chunk of its own, without a copy."""
+    """Returns a reply in RESP. A large value or collection becomes a chunk of its own, without a copy."""
     chunks: list[Chunk] = []
     _encode(reply, is_resp3, chunks)
     return chunks

@@ -67,7 +67,7 @@ def test_refused_commands_share_a_line_with_their_remedy():
     calls = {"lpush": 20, "brpop": 3000, "llen": 1, "rpush": 7, "lrem": 2}
     assert about("commands", server(calls=calls))[0] == (
         "wrong BRPOP (3,000 calls), LPUSH (20 calls), RPUSH (7 calls), LREM (2 calls) and 1 more: Gossipcar has no "
-        "lists; use a Redis server for queues and rankings, or store the data in a string, a hash or a set"
+        "lists; use a Redis server for queues, or store the data in a string, hash or set"
     )
 
 

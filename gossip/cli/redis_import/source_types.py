@@ -1,0 +1,58 @@
+"""The table of the types that the import copies: the commands that read each from Redis, and how its reply is encoded.
+
+It has one row for each of `VALUE_TYPES`.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from gossip.store.entries.collection import DamagedCollection, Fields
+from gossip.store.entries.value_types import HASH, SET, STRING, ValueType
+
+
+def _pairs(strings: Sequence[bytes]) -> Fields:
+    return Fields.of(dict(zip(strings[::2], strings[1::2], strict=False)))
+
+
+def _members(strings: Sequence[bytes]) -> Fields:
+    return Fields.of(dict.fromkeys(strings, b""))
+
+
+def _join_in_order(pages: Sequence[Fields]) -> Fields:
+    """Returns the fields of all pages, each once. Unlike a dict, this needs no object for each field."""
+    fields = Fields.concatenate(pages)
+    try:
+        fields.check()
+    except DamagedCollection:  # the source has repeated a field, which is rare, so this way may be slow
+        fields = Fields()
+        for page in pages:
+            fields = fields.updated(dict(page.items()))
+    return fields
+
+
+class SourceType(NamedTuple):
+    """A row of the table. A *page* is the part of a collection that one reply has."""
+
+    value_type: ValueType
+    length_command: str
+    """Returns a string's bytes, or a collection's number of fields."""
+    read_command: str
+    """Returns the whole value."""
+    read_options: tuple[str, ...] = ()
+    """The arguments of `read_command` after the key."""
+    page_command: str = ""
+    """Returns a cursor and a page; empty for a string."""
+    encode_page: Callable[[Sequence[bytes]], Fields] = _pairs
+    """Encodes the strings of a page."""
+    join_pages: Callable[[Sequence[Fields]], Fields] = _join_in_order
+    """Returns the collection that the map stores. Raises DamagedCollection if the pages are not of this type."""
+
+
+_ROWS = (
+    SourceType(STRING, "STRLEN", "GET"),
+    SourceType(HASH, "HLEN", "HGETALL", page_command="HSCAN"),
+    SourceType(SET, "SCARD", "SMEMBERS", page_command="SSCAN", encode_page=_members),
+)
+
+SOURCE_TYPES = {row.value_type.name: row for row in _ROWS}
+"""The rows by the names that Redis' TYPE returns."""
