@@ -14,6 +14,7 @@ from tests.unit.frontends.redis.serving import serving
 SAMPLES = {
     "hash": ("HSET k b 1 a 2", {"b": "1", "a": "2"}),
     "set": ("SADD k b a", ["b", "a"]),
+    "zset": ("ZADD k inf a 0.1 b", [["b", 0.1], ["a", "Infinity"]]),
 }
 """For each type of collection, a command that writes the key `k`, and the JSON of its value."""
 

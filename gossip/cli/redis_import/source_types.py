@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from gossip.store.entries.collection import DamagedCollection, Fields
-from gossip.store.entries.value_types import HASH, SET, STRING, ValueType
+from gossip.store.entries.sorted_set import SortedSet, decode_scores
+from gossip.store.entries.value_types import HASH, SET, SORTED_SET, STRING, ValueType
 
 
 def _pairs(strings: Sequence[bytes]) -> Fields:
@@ -28,6 +29,15 @@ def _join_in_order(pages: Sequence[Fields]) -> Fields:
         for page in pages:
             fields = fields.updated(dict(page.items()))
     return fields
+
+
+def _join_by_score(pages: Sequence[Fields]) -> Fields:
+    """Returns the sorted set of the members of all pages, which ZSCAN gives in any order and perhaps twice."""
+    scores: dict[bytes, float] = {}
+    for page in pages:
+        for batch in page.batches():
+            scores.update(zip(batch, decode_scores([*batch.values()]), strict=True))
+    return SortedSet(Fields()).updated(scores)
 
 
 class SourceType(NamedTuple):
@@ -52,6 +62,7 @@ _ROWS = (
     SourceType(STRING, "STRLEN", "GET"),
     SourceType(HASH, "HLEN", "HGETALL", page_command="HSCAN"),
     SourceType(SET, "SCARD", "SMEMBERS", page_command="SSCAN", encode_page=_members),
+    SourceType(SORTED_SET, "ZCARD", "ZRANGE", ("0", "-1", "WITHSCORES"), "ZSCAN", join_pages=_join_by_score),
 )
 
 SOURCE_TYPES = {row.value_type.name: row for row in _ROWS}

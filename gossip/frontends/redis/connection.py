@@ -23,7 +23,7 @@ from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.oversized import discard_outdated
 from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
-from gossip.frontends.redis.commands.unsupported import ENDING_THE_CONNECTION, NEWER_THAN_REDIS_7, PROBES, UNSUPPORTED
+from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, PROBES, UNSUPPORTED
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
 from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
@@ -169,8 +169,6 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._call.label = name.decode().lower()
         if name in NEWER_THAN_REDIS_7:
             return CommandError(f"ERR unknown command '{shown}', because {UNSUPPORTED[name]}", is_reported=True)
-        if name in ENDING_THE_CONNECTION:
-            self._on(Event.END)
         return Unsupported(UNSUPPORTED[name])
 
     def _refusal(self, error: WriteRefused) -> Reply:

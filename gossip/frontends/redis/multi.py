@@ -21,6 +21,7 @@ from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransactio
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.resp.bulk_strings import StoredStrings
 from gossip.frontends.redis.resp.replies import (
+    NULL_ARRAY,
     OK,
     CommandError,
     EncodedReply,
@@ -43,7 +44,7 @@ from gossip.keyspace.pending import Pending, then
 from gossip.store.errors import WriteRefused
 
 _QUEUED = SimpleString(b"QUEUED")
-_NULL_ARRAY = EncodedReply((b"*-1\r\n",))
+
 
 _Step = Callable[[], Reply]
 """Runs what is left to do of one command in a transaction, and returns the command's reply."""
@@ -176,7 +177,7 @@ class TransactionRunner:
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
         if watched.have_changed(keyspace):
-            return self._conflict
+            return lambda: NULL_ARRAY
         if keyspace.is_draft:
             return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])
         with keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, plan.is_slow):
@@ -235,10 +236,6 @@ class TransactionRunner:
             if not number % MAX_SHORT_WRITES and transaction.is_large:
                 time.sleep(0)  # releases the GIL, so that other clients are served
         return EncodedReply(coalesce(chunks))
-
-    def _conflict(self) -> Reply:
-        """Returns the reply of EXEC if a watched key has changed."""
-        return None if self._session.is_resp3 else _NULL_ARRAY
 
 
 def _with_databases(transaction: Transaction, database: Database) -> Iterator[tuple[CommandSpec, Args, Database]]:

@@ -1,6 +1,7 @@
-"""Hashes and sets: how a collection is encoded as one value. `value_types.py` says which values are collections.
+"""How a collection is encoded as one value. `value_types.py` says which values are collections.
 
-The value is a header, then each field in the order of insertion. A set is encoded as a hash with empty values:
+The value is a header, then each field. A hash keeps the order of insertion. A set is encoded as a hash with empty
+values, and a sorted set as a hash in another order (`sorted_set.py`):
 
     version (1 byte) | number of fields (4 bytes) | length of the rest (4 bytes) | F6 field F7 value | F6 field F7 …
 
@@ -24,13 +25,16 @@ from gossip.store.errors import WriteRefused
 
 
 class DamagedCollection(WriteRefused):
-    """A value has the content type and the header of a hash or set, but its fields don't match the header."""
+    """A value has the content type and the header of a collection, but its fields don't match the header."""
 
 
 _VERSION = 1
 _HEADER = struct.Struct(">BII")
 """The start of a collection's value: (format version, number of fields, length in bytes of the rest)."""
 _ESCAPE, _FIELD, _VALUE = b"\xf5", b"\xf6", b"\xf7"
+
+FIRST_OFFSET = _HEADER.size
+"""The offset of the first field in an encoded collection."""
 
 MAX_SEARCHES = 16
 """The most fields that one operation locates one by one. For more fields, decoding each span is faster."""
@@ -40,6 +44,9 @@ SPAN_BYTES = 16 * 1024
 
 MAX_COMPARED_FIELDS = 50_000
 """The most fields that a comparison keeps decoded. It reads the other collection once for each such group."""
+
+_SKIP_BYTES = 2048
+"""The fields in this many bytes are counted at a time, to find a field by its index."""
 
 _NO_SEPARATOR = bytes(byte for byte in range(256) if byte not in _FIELD + _VALUE)
 _INVERT = bytes.maketrans(b"\0\1", b"\1\0")
@@ -57,12 +64,12 @@ def has_header(value: bytes) -> bool:
 
 
 class Fields:
-    """The fields of an encoded hash, or the members of an encoded set. Immutable: a change returns a new instance."""
+    """The fields of an encoded collection; of a set, its members. Immutable: a change returns a new instance."""
 
     __slots__ = ("encoded",)
 
     def __init__(self, encoded: bytes | None = None) -> None:
-        """`encoded` is the value of an entry whose type is hash or set; None for an empty collection."""
+        """`encoded` is the value of an entry that has a collection; None for an empty collection."""
         self.encoded = encoded or _HEADER.pack(_VERSION, 0, 0)
 
     @classmethod
@@ -71,21 +78,24 @@ class Fields:
         pairs: Iterable[tuple[bytes, bytes]] = fields.items()
         if _needs_escape(b"".join(fields)) or _needs_escape(b"".join(fields.values())):
             pairs = ((_escape(field), _escape(value)) for field, value in fields.items())
-        return cls._join(len(fields), _FIELD.join([b"", *map(_VALUE.join, pairs)]))
+        return cls.from_parts(len(fields), _FIELD.join([b"", *map(_VALUE.join, pairs)]))
 
     @classmethod
-    def _join(cls, count: int, *parts: bytes | memoryview) -> "Fields":
+    def from_parts(cls, count: int, *parts: bytes | memoryview) -> "Fields":
+        """Returns the collection of `count` encoded fields, which the parts have together. Raises DamagedCollection."""
+        if count < 0:
+            raise DamagedCollection
         return cls(b"".join((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
     @classmethod
     def concatenate(cls, collections: Iterable["Fields"]) -> "Fields":
         """Returns the fields of all the collections, which must share none. Holds one of them at a time."""
         buffer, count = io.BytesIO(), 0  # unlike `join`, this needs no second copy of the result
-        buffer.seek(_HEADER.size)
+        buffer.seek(FIRST_OFFSET)
         for fields in collections:
             count += len(fields)
-            buffer.write(memoryview(fields.encoded)[_HEADER.size :])
-        length = buffer.tell() - _HEADER.size
+            buffer.write(memoryview(fields.encoded)[FIRST_OFFSET:])
+        length = buffer.tell() - FIRST_OFFSET
         buffer.seek(0)
         buffer.write(_HEADER.pack(_VERSION, count, length))
         return cls(buffer.getvalue())
@@ -93,13 +103,22 @@ class Fields:
     def __len__(self) -> int:
         return int(_HEADER.unpack_from(self.encoded)[1])
 
+    @property
+    def size(self) -> int:
+        """Bytes of the encoded fields."""
+        return len(self.encoded) - FIRST_OFFSET
+
     # Reading all fields
 
     def spans(self) -> Iterator[Span]:
         """Yields the spans in order. Raises DamagedCollection, perhaps after it has yielded some."""
-        encoded, start, count = self.encoded, _HEADER.size, 0
-        while start < len(encoded):
-            end = len(encoded)
+        return self.spans_between(FIRST_OFFSET, len(self.encoded), len(self))
+
+    def spans_between(self, start: int, stop: int, expected_count: int) -> Iterator[Span]:
+        """Yields the spans of the `expected_count` fields between two offsets. Raises DamagedCollection."""
+        encoded, count = self.encoded, 0
+        while start < stop:
+            end = stop
             if end > start + SPAN_BYTES:
                 end = encoded.rfind(_FIELD, start + 1, start + SPAN_BYTES + 1)
             if end < 0:
@@ -108,11 +127,11 @@ class Fields:
             else:
                 pairs, is_intact = _count_fields(encoded[start:end])
                 count += pairs
-            if not is_intact or encoded[start] != _FIELD[0] or count > len(self):
+            if not is_intact or encoded[start] != _FIELD[0] or count > expected_count:
                 raise DamagedCollection
             yield start, end
             start = end
-        if count != len(self):
+        if count != expected_count:
             raise DamagedCollection
 
     def strings(self, span: Span) -> list[bytes]:
@@ -159,7 +178,7 @@ class Fields:
 
         def select_in(span: Span) -> Fields:
             chosen = [*compress(self.encoded[span[0] + 1 : span[1]].split(_FIELD), flags)]
-            return self._join(len(chosen), _FIELD.join([b"", *chosen]))
+            return self.from_parts(len(chosen), _FIELD.join([b"", *chosen]))
 
         return self.concatenate(map(select_in, self.spans()))
 
@@ -196,7 +215,7 @@ class Fields:
         # A try takes about as long as a walk over four fields.
         tries = count * len(self.encoded) // len(self)
         if 4 * tries < len(self) and count <= MAX_COMPARED_FIELDS:
-            offsets = map(rng.randrange, repeat(_HEADER.size, 100 * tries), repeat(len(self.encoded)))
+            offsets = map(rng.randrange, repeat(FIRST_OFFSET, 100 * tries), repeat(len(self.encoded)))
             starts: dict[int, None] = {}
             for offset in offsets:
                 if self.encoded[offset] == _FIELD[0]:
@@ -204,8 +223,48 @@ class Fields:
                     if len(starts) == count:
                         break
             if len(starts) == count:
-                return self.concatenate(self._join(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
+                return self.concatenate(self.from_parts(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
         return self.select(_random_mask(len(self), count, rng))
+
+    # Offsets. That of a field is where it starts in `encoded`. The offset after the last field is the length.
+
+    def offset_of(self, field: bytes) -> int | None:
+        """Returns a field's offset; None if the field is missing."""
+        found = self._locate(field)
+        return found[0] if found else None
+
+    def field_around(self, offset: int) -> Span:
+        """Returns the span of only the field that has the byte at an offset. Raises DamagedCollection."""
+        start = self.encoded.rfind(_FIELD, FIRST_OFFSET, offset + 1)
+        if start < 0:
+            raise DamagedCollection
+        return start, self._end_of_field(offset)
+
+    def count_between(self, start: int, end: int) -> int:
+        """Returns the number of fields between two offsets. Reads at most half of the collection."""
+        if 2 * (end - start) <= self.size:
+            return self.encoded.count(_FIELD, start, end)
+        count = len(self) - self.encoded.count(_FIELD, FIRST_OFFSET, start) - self.encoded.count(_FIELD, end)
+        if count <= 0:
+            raise DamagedCollection
+        return count
+
+    def skip(self, offset: int, count: int) -> int:
+        """Returns the offset that is `count` fields after a field's offset, or before it for a negative `count`."""
+        if not count:
+            return offset
+        encoded, step = self.encoded, _SKIP_BYTES
+        while count < 0 and offset > FIRST_OFFSET:
+            offset, end = max(FIRST_OFFSET, offset - step), offset
+            count += encoded.count(_FIELD, offset, end)
+        # Takes the longest steps that pass no more than `count` separators, and so ends right before the next one.
+        while step and offset < len(encoded):
+            passed = encoded.count(_FIELD, offset, offset + step)
+            if passed <= count:
+                offset, count = min(offset + step, len(encoded)), count - passed
+            else:
+                step //= 2
+        return offset
 
     def _end_of_field(self, start: int) -> int:
         end = self.encoded.find(_FIELD, start + 1)
@@ -244,7 +303,7 @@ class Fields:
             return self.concatenate(self._updated_batches({**fields}))
         result = self
         for field, value in fields.items():
-            result = result._splice(field, _FIELD + _escape(field) + _VALUE + _escape(value))
+            result = result._splice(field, encode_field(field, value))
         return result
 
     def _updated_batches(self, new: dict[bytes, bytes]) -> Iterator["Fields"]:
@@ -254,7 +313,7 @@ class Fields:
                 batch = dict(zip(strings[::2], strings[1::2], strict=True))
                 yield self.of(batch | {field: new.pop(field) for field in replaced})
             else:
-                yield self._join(len(strings) // 2, self.encoded[slice(*span)])
+                yield self.from_parts(len(strings) // 2, self.encoded[slice(*span)])
         yield self.of(new)
 
     def without(self, fields: Collection[bytes]) -> "Fields":
@@ -273,14 +332,12 @@ class Fields:
             return self
         start, _, end = found or (len(encoded),) * 3
         count = len(self) + bool(replacement) - bool(found)
-        if count < 0:
-            raise DamagedCollection
-        return self._join(count, encoded[_HEADER.size : start], replacement, encoded[end:])
+        return self.from_parts(count, encoded[FIRST_OFFSET:start], replacement, encoded[end:])
 
     def _locate(self, field: bytes) -> tuple[int, int, int] | None:
         """Returns the offsets (field's start, value's start, value's end); None if the field is missing."""
         marked = _FIELD + _escape(field) + _VALUE
-        start = self.encoded.find(marked, _HEADER.size)
+        start = self.encoded.find(marked, FIRST_OFFSET)
         if start < 0:
             return None
         return start, start + len(marked), self._end_of_field(start)
@@ -304,6 +361,11 @@ class LongString:
                 end -= 1  # keeps an escape sequence in one piece
             yield _unescape(self._encoded[start:end])
             start = end
+
+
+def encode_field(field: bytes, value: bytes) -> bytes:
+    """Returns a field and its value as a collection holds them."""
+    return b"".join((_FIELD, _escape(field), _VALUE, _escape(value)))
 
 
 def encoded_bytes(strings: Sequence[bytes]) -> int:

@@ -14,6 +14,7 @@ Invariants:
 import base64
 import io
 import json
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,6 +22,7 @@ from dataclasses import dataclass
 from gossip.parsing.spelling import enumeration
 from gossip.store.entries.attributes import content_type_of, encode_attributes
 from gossip.store.entries.collection import DamagedCollection, Fields, has_header
+from gossip.store.entries.sorted_set import SortedSet, decode_scores
 
 MAX_JSON_GROWTH = 12
 """The most bytes of JSON that `to_json` makes of one byte of an encoded collection."""
@@ -75,6 +77,28 @@ def _set_to_json(members: Fields) -> bytes:
     return _join_json(b"[", map(_texts_or_base64, members.batches()), b"]")
 
 
+def _sorted_set_to_json(members: Fields) -> bytes:
+    """Returns an array of [member, score] pairs. An object would lose the order in many languages."""
+    SortedSet(members).all().check()
+    return _join_json(b"[", map(_as_scored_pairs, members.batches()), b"]")
+
+
+def _as_scored_pairs(members: Mapping[bytes, bytes]) -> object:
+    scores = map(_as_json_number, decode_scores([*members.values()]))
+    return [*zip(_texts_or_base64(members), scores, strict=True)]
+
+
+def _as_json_number(score: float) -> float | str:
+    """Returns a whole score without `.0`. JSON has no infinity, but most languages parse this spelling of it."""
+    if math.isinf(score):
+        return "Infinity" if score > 0 else "-Infinity"
+    return int(score) if score.is_integer() and abs(score) <= 2**53 else score
+
+
+def _check_sorted_set(members: Fields) -> None:
+    SortedSet(members).check()
+
+
 def _join_json(opening: bytes, batches: Iterable[object], closing: bytes) -> bytes:
     """Returns one line of JSON with the items of all batches. Holds one batch at a time, and the result only once."""
     buffer, separator = io.BytesIO(), b""
@@ -99,10 +123,13 @@ def _text_or_base64(data: bytes) -> str | dict[str, str]:
         return {"base64": base64.b64encode(data).decode()}
 
 
-VALUE_TYPES = STRING, HASH, SET = (
+VALUE_TYPES = STRING, HASH, SET, SORTED_SET = (
     ValueType("string", "string", "strings"),
     ValueType("hash", "hash", "hashes", _CONTENT_TYPE_PREFIX + b"hash", _hash_to_json),
     ValueType("set", "set", "sets", _CONTENT_TYPE_PREFIX + b"set", _set_to_json),
+    ValueType(
+        "zset", "sorted set", "sorted sets", _CONTENT_TYPE_PREFIX + b"zset", _sorted_set_to_json, _check_sorted_set
+    ),
 )
 
 COLLECTION_TYPES = tuple(each for each in VALUE_TYPES if each is not STRING)

@@ -167,7 +167,7 @@ class _Run:
             else:
                 self._compare(group)
         keys = _keys_of(steps)
-        reads = [*((name, key) for key in keys for name in STATE_READS), ("KEYS", "*"), ("DBSIZE",)]
+        reads = [*((name, key, *rest) for key in keys for name, *rest in STATE_READS), ("KEYS", "*"), ("DBSIZE",)]
         for pod in PODS:
             commands = [("RESET",), *(args for number in DATABASES for args in (("SELECT", number), *reads))]
             self._compare([Command(pod, 0, args) for args in commands], "at the end, ")

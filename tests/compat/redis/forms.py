@@ -1,7 +1,7 @@
-"""Valid and invalid forms of the commands for hashes, sets, floats and renaming, and a setup for each type of value.
+"""Valid and invalid forms of the commands for collections, floats and renaming, and a setup for each type of value.
 
-`A` and `B` stand for keys, and `''` for an empty argument. No form has a result that Redis leaves open: hashes stay
-small enough to keep their order, SPOP removes no member or all, and fractions are exact in binary.
+`A` and `B` stand for keys, and `''` for an empty argument. No form has a result that Redis leaves open: collections
+stay small enough to keep their order, SPOP removes no member or all, and the sums of strings are exact in binary.
 """
 
 _MANY = " ".join(f"m{number}" for number in range(40))
@@ -13,6 +13,7 @@ SETUPS = {
     "counter": ["INCRBY A 7", "EXPIREAT A 2500000000"],
     "hash": ["HSET A n 5 f text é 1.5 '' ''", "EXPIREAT A 2500000000"],
     "set": ["SADD A x y é ''", "EXPIREAT A 2500000000"],
+    "zset": ["ZADD A 1 x 1 y -inf é 2.5 ''", "EXPIREAT A 2500000000"],
 }
 """The commands that give the key `A` a value of each type."""
 
@@ -40,6 +41,13 @@ SETS = [
     *("SINTERCARD 2 A B", "SINTERCARD 1 A limit 2", "SINTERCARD 1 A LIMIT 0", "SINTERCARD 1 A LIMIT -1"),
     *("SINTERCARD 0 A", "SINTERCARD x A", "SINTERCARD 3 A B", "SINTERCARD 1 A B", "SINTERCARD 1 A LIMIT"),
 ]
+SORTED_SETS = [
+    *("ZADD A 3 x 0.1 z", "ZADD A XX CH 2 x 2 z", "ZADD A INCR inf é", "ZADD A nan x", "ZADD A 1", "ZINCRBY A 1 x"),
+    *("ZREM A x z", "ZREMRANGEBYSCORE A -inf +inf", "ZREMRANGEBYRANK A 1 -2", "ZCARD A", "ZCOUNT A (1 3"),
+    *("ZSCORE A ''", "ZMSCORE A é z", "ZRANK A y", "ZREVRANK A y", "ZRANGE A 0 -1 WITHSCORES", "ZREVRANGE A 0 1"),
+    *("ZRANGEBYSCORE A 1 1", "ZREVRANGEBYSCORE A 3 x", "ZSCAN A 0 MATCH [xé]*"),
+]
+"""One or two forms of each command, to meet each type of value. `sorted_set_forms.py` generates the others."""
 KEYS = [
     *("RENAME A B", "RENAME B A", "RENAME A A", "RENAMENX A B", "RENAMENX B A", "RENAMENX A A"),
     *("COPY A B", "COPY B A", "COPY A B replace", "COPY A A", "COPY A B BAD", "COPY A B DB", "COPY A B DB 16"),
@@ -55,8 +63,9 @@ EXTREMES = [
     *("INCRBYFLOAT A inf", "INCRBYFLOAT A nan", "INCRBYFLOAT A 1e5000", "INCRBYFLOAT A 1_0", "INCRBYFLOAT A ''"),
     *("HINCRBYFLOAT A é 0.5", "HINCRBYFLOAT A g -1e-2", "HINCRBYFLOAT A f 1", "HINCRBYFLOAT A '' 1"),
     *("HINCRBYFLOAT A n -inf", "HINCRBYFLOAT A n x", "HINCRBY A n 9223372036854775807"),
+    "ZINCRBY A 1798532950978759424 nanoseconds",
 ]
 """Forms that run only right after a setup, because Redis rounds the sums of random sequences to binary fractions."""
 
-COMPOSABLE = [*HASHES, *SETS, *KEYS, *STRINGS]
+COMPOSABLE = [*HASHES, *SETS, *SORTED_SETS, *KEYS, *STRINGS]
 """The forms that may follow any other command."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from typing import NamedTuple
 
-from tests.compat.redis import forms
+from tests.compat.redis import forms, sorted_set_forms
 
 PODS = range(3)
 DATABASES = ("0", "1", "15")
@@ -48,8 +48,8 @@ class Wait(NamedTuple):
 Step = Command | Wait
 Args = tuple[str, ...]
 
-STATE_READS = ("GET", "HGETALL", "SMEMBERS", "PTTL")
-"""The commands that together show a key's type, value and TTL."""
+STATE_READS = [("GET",), ("HGETALL",), ("SMEMBERS",), ("ZRANGE", "0", "-1", "WITHSCORES"), ("PTTL",)]
+"""The commands that together show a key's type, value and TTL, each without the key."""
 
 _KEYS = [*map(Key, ["a", "a", "a", "b", "n", "é", "k" * 240])]
 _NUMBERS = ["1", "25", "-3", "100"]
@@ -94,7 +94,7 @@ class Generator:
             yield Wait()
 
     def collections(self) -> Iterator[Step]:
-        """Yields commands on few keys that change between strings, hashes and sets, and expire."""
+        """Yields commands on few keys that change between strings and collections, and expire."""
         yield from self._handshakes()
         self._keys = [Key("a"), Key("a"), Key("b")]
         makers = [self._typed_command, self._change_ttl]
@@ -102,6 +102,12 @@ class Generator:
             for _ in range(8):
                 yield from self._at_random_pod(self._group(lambda: self._random.choices(makers, [6, 1])[0]()))
             yield Wait()
+
+    def sorted_sets(self) -> Iterator[Step]:
+        """Yields valid and invalid commands for sorted sets, some of them in scripts."""
+        yield from self._handshakes()
+        for _ in range(60):
+            yield from self._at_random_pod(self._group(self._sorted_set_command))
 
     def every_form(self, setup: Sequence[str]) -> Iterator[Step]:
         """Yields each form of `forms.py` on a key that `setup` has just written, then reads what the form has left."""
@@ -112,7 +118,7 @@ class Generator:
             group = [("HELLO", self._pick("23")), ("MULTI",), ("DEL", *keys)]
             group += [*(_fill(line, a, b) for line in prepared), ("EXEC",), _fill(form, a, b)]
             yield from self._at_random_pod(group)
-            yield from self._at_random_pod([(name, key) for key in keys for name in STATE_READS])
+            yield from self._at_random_pod([(name, key, *rest) for key in keys for name, *rest in STATE_READS])
         yield from self._at_random_pod([("DEL", a), ("SADD", a, "only"), ("SPOP", a), ("SPOP", a)])
 
     def counters(self) -> Iterator[Step]:
@@ -199,6 +205,13 @@ class Generator:
     def _typed_command(self) -> Args:
         creating = [line for setup in forms.SETUPS.values() for line in setup]
         return _fill(self._pick(self._pick([creating, *[forms.COMPOSABLE] * 3])), self._key(), self._key())
+
+    def _sorted_set_command(self) -> Args:
+        name, *args = sorted_set_forms.command(self._random)
+        key = self._pick([Key("a")] * 4 + [Key("b")])
+        if self._random.random() < 0.2:
+            return ("EVAL", sorted_set_forms.SCRIPT, "1", key, self._pick("23"), name, *args)
+        return (name, key, *args)
 
     def _read(self) -> Args:
         names = ["GET", "get", "STRLEN", "TYPE", "TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "GETEX"]
@@ -312,6 +325,7 @@ def _fill(form: str, a: Key, b: Key) -> Args:
 KINDS: dict[str, tuple[Callable[[Generator], Iterator[Step]], int]] = {
     "mixed": (Generator.mixed, 45),
     "collections": (Generator.collections, 8),
+    "sorted_sets": (Generator.sorted_sets, 6),
     "counters": (Generator.counters, 20),
     "long_expired": (Generator.long_expired, 1),
     "packets": (Generator.packets, 20),

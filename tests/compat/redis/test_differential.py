@@ -6,8 +6,9 @@
 The known differences from Redis, which `docs/redis.md` lists too:
 
 1. A value over 1 MiB gets one error, and changes nothing (`comparison._for_redis`). TTLs are capped at 31 years.
-2. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and `HSCAN` and `SSCAN` return everything at once. So
-   only short fractions and small collections are compared (`forms.py`).
+2. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and the scans of collections return everything at once.
+   So only short fractions and small collections are compared (`forms.py`).
+3. Redis spells a score from 1e17 to 4e18 without an exponent in the `ZSCAN` of a small sorted set, and only there.
 
 The races here are those of plain writes, as in a fallback or with a number as the wait setting. They are decided key by
 key. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), each is decided by its own pod's copy,

@@ -43,7 +43,7 @@ _BURST_SECONDS = 60
 """Writes that the nodes can do within this time may have been a bulk load, whatever their rate."""
 _SHOWN = 4
 """The most commands or databases that one finding names."""
-_TYPE_NAMES = {"list": "lists", "zset": "sorted sets", "stream": "streams"}
+_TYPE_NAMES = {"list": "lists", "stream": "streams"}
 _REMEDIES = {
     Obstacle.DATABASE: "give the application a lower one",
     Obstacle.BINARY_NAME: "make the client write its keys as text, as Spring's StringRedisSerializer does",

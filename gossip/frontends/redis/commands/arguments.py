@@ -13,6 +13,8 @@ SYNTAX_ERROR = "ERR syntax error"
 MAX_INT64 = 2**63 - 1
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
+FLOAT = re.compile(rb"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]{1,4})?|inf(?:inity)?)", re.IGNORECASE)
+NOT_FLOAT = "ERR value is not a valid float"
 MAX_FLOAT_BYTES = 5 * 1024
 """The most characters of a float, as an argument and as a result."""
 
@@ -49,14 +51,14 @@ def check_pattern(pattern: bytes) -> bytes:
 
 
 def parse_cursor(arg: bytes) -> int:
-    """Parses the cursor of SCAN, HSCAN or SSCAN. Raises CommandError."""
+    """Parses the cursor of SCAN, or of a command such as HSCAN. Raises CommandError."""
     if not arg.isdigit() or len(arg) > 20:
         raise CommandError("ERR invalid cursor")
     return int(arg)
 
 
 class ScanOptions(NamedTuple):
-    """The options MATCH, COUNT and TYPE of SCAN, HSCAN and SSCAN."""
+    """The options MATCH, COUNT and TYPE of SCAN, and of commands such as HSCAN."""
 
     pattern: bytes
     batch_size: int

@@ -41,8 +41,12 @@ def is_large(database: Database, names: Sequence[bytes], named_fields: int | Non
         return True
     entries = database.keyspace.peek_many([*map(database.key, names)])
     collections = [Fields(entry.value) for _, entry in entries if entry.value_type is not STRING]
-    has_many_fields = sum(map(len, collections)) + (named_fields or 0) > MAX_SHORT_READS
-    return has_many_fields or sum(len(fields.encoded) for fields in collections) > _MAX_SHORT_BYTES
+    return is_long_walk(sum(map(len, collections)) + (named_fields or 0), sum(fields.size for fields in collections))
+
+
+def is_long_walk(fields: int, size: int) -> bool:
+    """Whether decoding this many fields, of `size` bytes together, takes too long for the event loop."""
+    return fields > MAX_SHORT_READS or size > _MAX_SHORT_BYTES
 
 
 def fields_of(entry: Entry | None, value_type: ValueType) -> Fields:
@@ -95,7 +99,7 @@ def store(database: Database, name: bytes, value_type: ValueType, fields: Fields
 
 
 def scan(database: Database, name: bytes, value_type: ValueType, cursor: bytes, args: Sequence[bytes]) -> Fields:
-    """Returns all fields that match the options of HSCAN or SSCAN, as Redis does for a small collection.
+    """Returns all fields that match the options of a command such as HSCAN, as Redis does for a few.
 
     One batch is enough, because a collection is no larger than a string, and COUNT is only a hint.
     """

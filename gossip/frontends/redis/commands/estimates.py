@@ -12,6 +12,7 @@ from gossip.frontends.redis.commands.database import Database
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.entry import Entry
+from gossip.store.entries.sorted_set import Range
 from gossip.store.entries.value_types import STRING
 
 _OBJECT_BYTES = 100
@@ -25,6 +26,11 @@ def whole_values(database: Database, names: Sequence[bytes]) -> int:
     sampled = names[:: len(names) // MAX_SHORT_READS + 1]
     size = sum(_bytes_to_use(entry) for _, entry in database.keyspace.peek_many([*map(database.key, sampled)]))
     return size * len(names) // len(sampled) if size else 0
+
+
+def all_of(fields: Fields | Range) -> int:
+    """Estimates a command that uses each of these fields."""
+    return 2 * fields.size + _OBJECT_BYTES * min(len(fields), MAX_DECODED_FIELDS)
 
 
 def named_fields(database: Database, args: Sequence[bytes]) -> int:
@@ -59,7 +65,4 @@ def _fields(database: Database, name: bytes) -> Fields:
 
 
 def _bytes_to_use(entry: Entry) -> int:
-    size = len(entry.value or b"")
-    if entry.value_type is STRING:
-        return size + _OBJECT_BYTES
-    return 2 * size + _OBJECT_BYTES * min(len(Fields(entry.value)), MAX_DECODED_FIELDS)
+    return len(entry.value or b"") + _OBJECT_BYTES if entry.value_type is STRING else all_of(Fields(entry.value))

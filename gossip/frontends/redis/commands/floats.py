@@ -3,21 +3,19 @@
 The handlers import this module at their first use, because `decimal` would add 0.4 MiB to every idle node.
 """
 
-import re
 from decimal import Context, Decimal
 
-from gossip.frontends.redis.commands.arguments import MAX_FLOAT_BYTES
+from gossip.frontends.redis.commands.arguments import FLOAT, MAX_FLOAT_BYTES, NOT_FLOAT
 from gossip.frontends.redis.resp.replies import CommandError
 
-_FLOAT = re.compile(rb"[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:e[+-]?[0-9]{1,4})?|inf(?:inity)?)", re.IGNORECASE)
 _MAX_FLOAT = Decimal("1.18e4932")
 """The greatest number that Redis' floats, which are C's `long double`, can hold."""
 _FLOAT_ARITHMETIC = Context(prec=MAX_FLOAT_BYTES, traps=[])
 
 
-def parse_float(arg: bytes, error: str = "ERR value is not a valid float") -> Decimal:
+def parse_float(arg: bytes, error: str = NOT_FLOAT) -> Decimal:
     """Parses a decimal number, which may be infinite. Raises CommandError with the text `error`."""
-    if len(arg) >= MAX_FLOAT_BYTES or not _FLOAT.fullmatch(arg):
+    if len(arg) >= MAX_FLOAT_BYTES or not FLOAT.fullmatch(arg):
         raise CommandError(error)
     number = Decimal(arg.decode())
     if number.is_finite() and number.copy_abs() > _MAX_FLOAT:

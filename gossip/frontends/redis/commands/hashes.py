@@ -11,16 +11,15 @@ from gossip.frontends.redis.commands.arguments import (
 )
 from gossip.frontends.redis.commands.collection import Edit, choices, read
 from gossip.frontends.redis.commands.database import Database
-from gossip.frontends.redis.resp.bulk_strings import NAMES, NAMES_AND_VALUES, VALUES, StoredStrings
-from gossip.frontends.redis.resp.replies import (
-    OK,
-    OVERFLOW,
-    CommandError,
-    HashPairsReply,
+from gossip.frontends.redis.resp.bulk_strings import (
+    NAMES,
+    NAMES_AND_VALUES,
+    VALUES,
     HashReply,
-    PairsReply,
-    Reply,
+    StoredPairs,
+    StoredStrings,
 )
+from gossip.frontends.redis.resp.replies import OK, OVERFLOW, CommandError, PairsReply, Reply
 from gossip.store.entries.value_types import HASH
 
 # Reading
@@ -83,7 +82,7 @@ def hrandfield(database: Database, name: bytes, count: bytes | None = None, *opt
     chosen = fields.sample(wanted, database.keyspace.rng)
     if count is None:
         return next(chosen.names(), None)
-    return HashPairsReply(chosen) if options else StoredStrings(chosen, NAMES)
+    return StoredPairs(chosen) if options else StoredStrings(chosen, NAMES)
 
 
 # Writing

@@ -1,11 +1,22 @@
 """The Redis command table's rows for the commands that read and write keys."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
-from gossip.frontends.redis.commands import collection, estimates, expiry, hashes, keys, many_keys, sets, strings
+from gossip.frontends.redis.commands import (
+    collection,
+    estimates,
+    expiry,
+    hashes,
+    keys,
+    many_keys,
+    sets,
+    sorted_sets,
+    strings,
+)
 from gossip.frontends.redis.commands.arguments import MAX_FLOAT_BYTES, is_integer
 from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.sorted_set_arguments import By, RangeSyntax
 from gossip.frontends.redis.commands.spec import (
     ALL_ARGS,
     ANY_NUMBER,
@@ -35,6 +46,7 @@ from gossip.keyspace.effect import (
 )
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import encoded_bytes
+from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
 
 Handler = Callable[..., Reply]
 
@@ -129,6 +141,22 @@ def _random_fields(row: CommandSpec) -> CommandSpec:
     return _also_slow(row._replace(memory=estimates.random_fields), is_slow)
 
 
+def _range(syntax: RangeSyntax) -> CommandSpec:
+    """Returns the row of ZRANGE or a variant, whose work grows with its range rather than with the sorted set."""
+
+    def is_slow(database: Database, args: Args) -> bool:
+        if not collection.is_large(database, args[:1]):
+            return False
+        found = sorted_sets.peek_range(database, args, syntax)
+        return collection.is_long_walk(len(found), found.size)
+
+    def memory(database: Database, args: Args) -> int:
+        return estimates.all_of(sorted_sets.peek_range(database, args, syntax))
+
+    row = _read(partial(sorted_sets.zrange, syntax=syntax), 3, ANY_NUMBER)
+    return _also_slow(row._replace(memory=memory), is_slow)
+
+
 def _combine(operation: sets.Operation) -> CommandSpec:
     """Returns the row of SUNION, SINTER or SDIFF."""
     return _all_fields(_read(partial(sets.combine, operation=operation), 1, ANY_NUMBER, ALL_ARGS))
@@ -193,6 +221,10 @@ def _more_fields(number_bytes: int = 0) -> Sizes:
     `number_bytes` is the length of the longest number that the command may compute as a field's value.
     """
     return lambda args, stored: [(args[0], stored(args[0]) + encoded_bytes(args[1:]) + number_bytes)]
+
+
+def _more_scores(args: Args, stored: Callable[[bytes], int]) -> Iterable[tuple[bytes, int]]:
+    return _more_fields(MAX_SCORE_BYTES * (len(args) // 2))(args, stored)  # `.1` is stored with 17 digits
 
 
 def _moved_member(args: Args, stored: Callable[[bytes], int]) -> list[tuple[bytes, int]]:
@@ -288,4 +320,21 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SUNIONSTORE": _combine_and_store(sets.union),
     b"SINTERSTORE": _combine_and_store(sets.intersection),
     b"SDIFFSTORE": _combine_and_store(sets.difference),
+    # Sorted sets
+    b"ZCARD": _read(sorted_sets.zcard, 1, 1),
+    b"ZCOUNT": _read(sorted_sets.zcount, 3, 3),
+    b"ZSCORE": _read(sorted_sets.zscore, 2, 2),
+    b"ZMSCORE": _named_fields(_read(sorted_sets.zmscore, 2, ANY_NUMBER)),
+    b"ZRANK": _read(sorted_sets.zrank, 2, 3),
+    b"ZREVRANK": _read(partial(sorted_sets.zrank, is_descending=True), 2, 3),
+    b"ZRANGE": _range(RangeSyntax()),
+    b"ZREVRANGE": _range(RangeSyntax(By.RANK, is_descending=True)),
+    b"ZRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=False)),
+    b"ZREVRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=True)),
+    b"ZSCAN": _all_fields(_read(sorted_sets.zscan, 2, ANY_NUMBER)),
+    b"ZADD": _named_fields(_atomic(sorted_sets.zadd, 3, ANY_NUMBER, _more_scores)),
+    b"ZINCRBY": _atomic(sorted_sets.zincrby, 3, 3, _more_scores),
+    b"ZREM": _named_fields(_atomic(sorted_sets.zrem, 2, ANY_NUMBER)),
+    b"ZREMRANGEBYSCORE": _atomic(sorted_sets.zremrangebyscore, 3, 3),
+    b"ZREMRANGEBYRANK": _atomic(sorted_sets.zremrangebyrank, 3, 3),
 }

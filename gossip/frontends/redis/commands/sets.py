@@ -9,8 +9,8 @@ from gossip.frontends.redis.commands.arguments import SYNTAX_ERROR, parse_intege
 from gossip.frontends.redis.commands.collection import MAX_DECODED_FIELDS, Edit, choices, fields_of, read, store
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.expiry import stored_expiry
-from gossip.frontends.redis.resp.bulk_strings import NAMES, StoredStrings
-from gossip.frontends.redis.resp.replies import CommandError, OverLimit, Reply, SetReply
+from gossip.frontends.redis.resp.bulk_strings import NAMES, SetReply, StoredStrings
+from gossip.frontends.redis.resp.replies import CommandError, OverLimit, Reply
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.collection import Fields

@@ -6,16 +6,18 @@ They are refused at their first use, with an error that client libraries raise (
 from gossip.store.entries.value_types import ANY_COLLECTION
 
 _QUEUES = f"use a Redis server for queues, or store the data in a string, {ANY_COLLECTION}"
+_LEXICAL_RANGES = "lexical ranges of sorted sets; use ranks or scores, or ZSCAN with MATCH"
 _KINDS = {
     f"lists; {_QUEUES}": (
         "LPUSH RPUSH LPUSHX RPUSHX LPOP RPOP BLPOP BRPOP LLEN LRANGE LREM LTRIM LINDEX LSET LINSERT LPOS LMOVE BLMOVE "
         "RPOPLPUSH BRPOPLPUSH LMPOP BLMPOP SORT SORT_RO"
     ),
-    f"sorted sets; {_QUEUES}": (
-        "ZADD ZREM ZRANGE ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZCARD ZCOUNT ZSCORE ZINCRBY ZRANK ZREVRANK "
-        "ZREMRANGEBYSCORE ZREMRANGEBYRANK ZPOPMIN ZPOPMAX BZPOPMIN BZPOPMAX ZSCAN ZUNIONSTORE ZINTERSTORE ZMSCORE "
-        "ZRANGEBYLEX ZREVRANGEBYLEX ZREMRANGEBYLEX ZLEXCOUNT ZRANGESTORE ZRANDMEMBER ZUNION ZINTER ZINTERCARD ZDIFF "
-        "ZDIFFSTORE ZMPOP BZMPOP"
+    "pops from sorted sets, because a queue's jobs could be lost; use a Redis server for queues": (
+        "ZPOPMIN ZPOPMAX ZMPOP BZPOPMIN BZPOPMAX BZMPOP"
+    ),
+    _LEXICAL_RANGES: "ZRANGEBYLEX ZREVRANGEBYLEX ZREMRANGEBYLEX ZLEXCOUNT",
+    "commands that combine, copy or sample sorted sets; use ZRANGE, and do that in the application": (
+        "ZUNION ZUNIONSTORE ZINTER ZINTERSTORE ZINTERCARD ZDIFF ZDIFFSTORE ZRANGESTORE ZRANDMEMBER"
     ),
     f"streams; {_QUEUES}": (
         "XADD XREAD XREADGROUP XGROUP XLEN XRANGE XREVRANGE XACK XDEL XTRIM XINFO XPENDING XCLAIM XAUTOCLAIM"
@@ -51,6 +53,9 @@ UNSUPPORTED = {
 }
 """The error message for each unsupported command, by the command's name in upper case."""
 
+NO_LEXICAL_RANGES = f"Gossipcar has no {_LEXICAL_RANGES}"
+"""The error message for the option BYLEX of ZRANGE."""
+
 CLIENT_CACHING = (b"TRACKING", b"CACHING")
 """The subcommands of CLIENT that are refused with the message `NO_CLIENT_CACHING`."""
 NO_CLIENT_CACHING = "Gossipcar has no client-side caching; turn it off, as each read is local anyway"
@@ -58,7 +63,3 @@ NO_CLIENT_CACHING = "Gossipcar has no client-side caching; turn it off, as each 
 PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
 """Commands with which clients and monitoring tools probe a server. The tools work without them, so these commands get
 the error for an unknown command, and are not logged or counted as refusals."""
-
-ENDING_THE_CONNECTION = (b"ZSCAN",)
-"""Unsupported commands after whose error the connection is closed, because phpredis 5 would match each later reply to
-the wrong command."""

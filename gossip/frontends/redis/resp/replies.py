@@ -8,13 +8,14 @@ from typing import Any, TypeAlias, cast
 
 from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, TooManyKeys
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
-from gossip.frontends.redis.resp.bulk_strings import NAMES, NAMES_AND_VALUES, StoredStrings, encode_values
+from gossip.frontends.redis.resp.bulk_strings import StoredStrings, encode_values
 from gossip.frontends.redis.resp.bulk_strings import bulk_header as bulk_header
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keys import InvalidKey, KeyProblem
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
-from gossip.store.entries.collection import DamagedCollection, Fields
+from gossip.store.entries.collection import DamagedCollection
+from gossip.store.entries.sorted_set import encode_score
 from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
@@ -137,37 +138,13 @@ class EncodedReply(tuple[Chunk, ...]):
 
 
 Reply: TypeAlias = (
-    bytes | int | CommandError | StoredStrings | EncodedReply | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
+    bytes | float | CommandError | StoredStrings | EncodedReply | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
 )
-"""A reply before encoding: a bulk string, integer, error, array, map (a flat array in RESP2) or null."""
+"""A reply before encoding: a bulk string, integer, double, error, array, map (a flat array in RESP2) or null."""
 
 
 class SimpleString(bytes):
     """A RESP simple string, such as `+OK`. Plain `bytes` are encoded as a bulk string instead."""
-
-
-class HashReply(StoredStrings):
-    """The fields of a hash with their values. Encoded as a map in RESP3, and as an array in RESP2."""
-
-    __slots__ = ()
-
-    def __init__(self, fields: Fields) -> None:
-        super().__init__(fields, NAMES_AND_VALUES)
-
-
-class HashPairsReply(HashReply):
-    """The fields of a hash with their values. Encoded as an array of pairs in RESP3, and as a flat array in RESP2."""
-
-    __slots__ = ()
-
-
-class SetReply(StoredStrings):
-    """The members of a set. Encoded as a set in RESP3, and as an array in RESP2."""
-
-    __slots__ = ()
-
-    def __init__(self, members: Fields) -> None:
-        super().__init__(members, NAMES)
 
 
 class PairsReply(list[bytes]):
@@ -186,7 +163,14 @@ class MultiReply(tuple[Reply, ...]):
     """Consecutive replies to one command, without an array header. SUBSCRIBE sends one for each channel."""
 
 
+class _NullArray(tuple[Reply, ...]):
+    pass
+
+
 OK = SimpleString(b"OK")
+
+NULL_ARRAY = _NullArray()
+"""The null in place of an array. RESP2 tells it from the null in place of a string, which is None."""
 
 _NO_LINE_BREAKS = {ord("\r"): " ", ord("\n"): " "}
 
@@ -223,12 +207,16 @@ def _encode(reply: Reply, is_resp3: bool, chunks: list[Chunk]) -> None:
         chunks.append(b":%d\r\n" % reply)
     elif reply is None:
         chunks.append(b"_\r\n" if is_resp3 else b"$-1\r\n")
+    elif reply is NULL_ARRAY:
+        chunks.append(b"_\r\n" if is_resp3 else b"*-1\r\n")
+    elif isinstance(reply, float):
+        text = encode_score(reply)
+        chunks.append(b",%b\r\n" % text if is_resp3 else b"$%d\r\n%b\r\n" % (len(text), text))
     elif isinstance(reply, CommandError):
         line = str(reply).translate(_NO_LINE_BREAKS)  # an error may quote a client's input, with line breaks
         chunks.append(b"-%b\r\n" % line.encode())
     elif isinstance(reply, StoredStrings):
-        header = _resp3_header(reply) if is_resp3 else b"*%d\r\n" % reply.count
-        chunks += (header, reply.chunk(in_pairs=is_resp3 and isinstance(reply, HashPairsReply)))
+        chunks += reply.encode(is_resp3)
     elif isinstance(reply, Mapping):
         chunks.append(b"%%%d\r\n" % len(reply) if is_resp3 else b"*%d\r\n" % (2 * len(reply)))
         for key, value in reply.items():
@@ -243,12 +231,6 @@ def _encode(reply: Reply, is_resp3: bool, chunks: list[Chunk]) -> None:
     else:
         chunks.append(b"%b%d\r\n" % (b">" if is_resp3 and isinstance(reply, Push) else b"*", len(reply)))
         _encode_all(reply, is_resp3, chunks)
-
-
-def _resp3_header(reply: StoredStrings) -> bytes:
-    if isinstance(reply, HashReply):
-        return b"%b%d\r\n" % (b"*" if isinstance(reply, HashPairsReply) else b"%", reply.count // 2)
-    return b"%b%d\r\n" % (b"~" if isinstance(reply, SetReply) else b"*", reply.count)
 
 
 def _encode_all(replies: Sequence[Reply], is_resp3: bool, chunks: list[Chunk]) -> None:
