@@ -18,7 +18,7 @@ Invariants:
 import io
 import random
 import struct
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain, compress, islice, repeat
 
 from gossip.store.errors import WriteRefused
@@ -88,17 +88,29 @@ class Fields:
         return cls(b"".join((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
     @classmethod
+    def from_stream(cls, count: int, parts: Iterable[bytes | memoryview]) -> "Fields":
+        """Returns the collection of `count` encoded fields. Unlike `from_parts`, it holds one part at a time."""
+        buffer = io.BytesIO()
+        buffer.seek(FIRST_OFFSET)
+        buffer.writelines(parts)
+        return cls._from_buffer(count, buffer)
+
+    @classmethod
     def concatenate(cls, collections: Iterable["Fields"]) -> "Fields":
         """Returns the fields of all the collections, which must share none. Holds one of them at a time."""
-        buffer, count = io.BytesIO(), 0  # unlike `join`, this needs no second copy of the result
+        buffer, count = io.BytesIO(), 0
         buffer.seek(FIRST_OFFSET)
         for fields in collections:
             count += len(fields)
             buffer.write(memoryview(fields.encoded)[FIRST_OFFSET:])
+        return cls._from_buffer(count, buffer)
+
+    @classmethod
+    def _from_buffer(cls, count: int, buffer: io.BytesIO) -> "Fields":
         length = buffer.tell() - FIRST_OFFSET
         buffer.seek(0)
         buffer.write(_HEADER.pack(_VERSION, count, length))
-        return cls(buffer.getvalue())
+        return cls(buffer.getvalue())  # unlike `join`, this needs no second copy of the result
 
     def __len__(self) -> int:
         return int(_HEADER.unpack_from(self.encoded)[1])
@@ -288,12 +300,14 @@ class Fields:
     def get_many(self, fields: Sequence[bytes]) -> list[bytes | None]:
         """Returns the value of each field, with None for each missing field. A repeated field is copied once."""
         found: dict[bytes, bytes | None] = dict.fromkeys(fields)
-        if len(found) <= MAX_SEARCHES:
-            found = {field: self.get(field) for field in found}
-        else:
-            for batch in self.batches():
-                found.update((field, batch[field]) for field in found.keys() & batch.keys())
+        found.update(self.find(found.keys()))
         return [*map(found.get, fields)]
+
+    def find(self, fields: Set[bytes]) -> Iterator[tuple[bytes, bytes]]:
+        """Yields those of the fields that the collection has, with their values. Raises DamagedCollection."""
+        if len(fields) <= MAX_SEARCHES:
+            return ((field, value) for field in fields if (value := self.get(field)) is not None)
+        return ((field, value) for field, value in self.items() if field in fields)
 
     def updated(self, fields: Mapping[bytes, bytes]) -> "Fields":
         """Returns the collection with these fields added or replaced. A replaced field keeps its position."""

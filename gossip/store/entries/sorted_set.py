@@ -52,6 +52,11 @@ def encode_score(score: float) -> bytes:
     return b"%.17g" % score
 
 
+def decode_score(text: bytes) -> float:
+    """Returns the number of a stored score. Raises DamagedCollection."""
+    return decode_scores((text,))[0]
+
+
 def decode_scores(texts: Sequence[bytes]) -> list[float]:
     """Returns the numbers of stored scores. Raises DamagedCollection."""
     if b"".join(texts).translate(None, _SCORE_CHARACTERS):  # `float` would also take `nan` and line breaks
@@ -162,11 +167,11 @@ class SortedSet:
         self._fields.check()
         self.all().check()
 
-    def scores(self, members: Sequence[bytes]) -> dict[bytes, float]:
-        """Returns the scores of those of the members that the sorted set has."""
-        texts = zip(members, self._fields.get_many(members), strict=True)
-        found = {member: text for member, text in texts if text is not None}
-        return dict(zip(found, decode_scores([*found.values()]), strict=True))
+    def scores(self, members: Iterable[bytes]) -> dict[bytes, float | None]:
+        """Returns the score of each member, with None for each missing member."""
+        scores: dict[bytes, float | None] = dict.fromkeys(members)
+        scores.update((member, decode_score(text)) for member, text in self._fields.find(scores.keys()))
+        return scores
 
     def rank(self, member: bytes) -> int | None:
         """Returns a member's rank; None if the member is missing."""
@@ -193,7 +198,7 @@ class SortedSet:
     def updated(self, scores: Mapping[bytes, float], existing: Collection[bytes] = ()) -> Fields:
         """Returns the sorted set with these members and scores. `existing` are those of them that it has already."""
         others = self._fields.without(existing)
-        return Fields.from_parts(len(others) + len(scores), *SortedSet(others)._merge(_in_order(scores)))
+        return Fields.from_stream(len(others) + len(scores), SortedSet(others)._merge(_in_order(scores)))
 
     def _merge(self, new_keys: Iterable[SortKey]) -> Iterator[bytes | memoryview]:
         """Yields the encoded members, with the new ones between them. `new_keys` must be in order."""
@@ -235,9 +240,11 @@ class SortedSet:
         member, *scores = self._fields.strings(span)
         if len(scores) != 1:
             raise DamagedCollection
-        return span, (decode_scores(scores)[0], member)
+        return span, (decode_score(scores[0]), member)
 
 
 def _in_order(scores: Mapping[bytes, float]) -> Iterator[SortKey]:
-    keys = zip(scores.values(), scores, strict=True)
-    return heapq.merge(*iter(lambda: sorted(islice(keys, _SORTED_AT_ONCE)), []))
+    """Yields the scores with their members in order. Holds no object for each member."""
+    members = iter(scores)
+    runs = iter(lambda: sorted(sorted(islice(members, _SORTED_AT_ONCE)), key=scores.__getitem__), [])
+    return heapq.merge(*(zip(map(scores.__getitem__, run), run, strict=True) for run in runs))

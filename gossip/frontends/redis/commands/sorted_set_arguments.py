@@ -5,6 +5,7 @@ Each function checks in the order of Redis 7.0, so that arguments with several m
 
 import math
 import re
+from array import array
 from collections.abc import Sequence
 from enum import Enum, auto
 from itertools import islice
@@ -42,7 +43,7 @@ def _parse_double(arg: bytes, error: str) -> float:
     return float(arg)
 
 
-def parse_additions(args: Sequence[bytes]) -> tuple[set[bytes], list[float], Sequence[bytes]]:
+def parse_additions(args: Sequence[bytes]) -> tuple[set[bytes], Sequence[float], Sequence[bytes]]:
     """Returns the options of ZADD in upper case, its scores and its members. Raises CommandError."""
     start = next((index for index, arg in enumerate(args) if arg.upper() not in _ADD_OPTIONS), len(args))
     options, scores, members = {*map(bytes.upper, args[:start])}, args[start::2], args[start + 1 :: 2]
@@ -54,7 +55,7 @@ def parse_additions(args: Sequence[bytes]) -> tuple[set[bytes], list[float], Seq
         raise CommandError("ERR GT, LT, and/or NX options at the same time are not compatible")
     if b"INCR" in options and len(members) > 1:
         raise CommandError("ERR INCR option supports a single increment-element pair")
-    return options, [*map(parse_score, scores)], members
+    return options, array("d", map(parse_score, scores)), members
 
 
 class By(Enum):

@@ -37,7 +37,7 @@ def zcard(database: Database, name: bytes) -> int:
 
 def zscore(database: Database, name: bytes, member: bytes) -> float | None:
     """ZSCORE: returns a member's score, or None."""
-    return _read(database, name).scores([member]).get(member)
+    return _read(database, name).scores([member])[member]
 
 
 def zmscore(database: Database, name: bytes, *members: bytes) -> Reply:
@@ -102,18 +102,17 @@ def zadd(database: Database, name: bytes, *args: bytes) -> Reply:
 
     With CH, the number includes the changed members. With INCR, it returns the member's score, or None.
     """
-    options, scores, members = parse_additions(args)
+    options, given_scores, members = parse_additions(args)
     edit = _edit(database, name)
-    old_scores = SortedSet(edit.old).scores(members)
-    new_scores: dict[bytes, float] = {}
+    scores = {member: score for member, score in SortedSet(edit.old).scores(members).items() if score is not None}
+    existing = [*scores]
     changes, score = 0, None
-    for given, member in zip(scores, members, strict=True):
-        current = new_scores.get(member, old_scores.get(member))
-        score = _next_score(current, given, options)
-        if score is not None and score != current:
-            new_scores[member] = score
+    for given, member in zip(given_scores, members, strict=True):
+        score = _next_score(scores.get(member), given, options)
+        if score is not None and score != scores.get(member):
+            scores[member] = score
             changes += 1
-    added = edit.save(SortedSet(edit.old).updated(new_scores, existing=new_scores.keys() & old_scores.keys()))
+    added = edit.save(SortedSet(edit.old).updated(scores, existing)) if changes else 0
     if b"INCR" in options:
         return score
     return changes if b"CH" in options else added
