@@ -8,6 +8,7 @@
   Latencies are those of the two healthy nodes' clients; errors are those of all clients.
 - counters: 200 `INCR`/s in total for one key, over 3 and 8 nodes, with and without atomic counters.
 - hashes: one client writes or reads one field of a hash, by the number of fields.
+- sorted-sets: the CPU, the memory and the delay of other clients, compared with the same work on a hash.
 
 The parts slow-pod and counters are open loops: requests arrive at random times, and a slow reply delays no later
 request. Their runs last four times `--seconds`, and their percentiles cover the replies of all runs, errors included.
@@ -34,6 +35,7 @@ from bench.common import (
 )
 from bench.load import BadReply, Workload
 from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_interleaved
+from bench.sorted_sets import measure_sorted_sets
 from tests.support.open_loop import Reply, run_open_loop
 from tests.support.resp import connected, encode
 from tests.support.slow_pod import rate_limit_request, run_beside_slow_pod
@@ -233,6 +235,7 @@ PARTS = {
     "slow-pod": measure_slow_pod,
     "counters": measure_counters,
     "hashes": measure_hashes,
+    "sorted-sets": measure_sorted_sets,
 }
 
 
