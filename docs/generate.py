@@ -91,7 +91,7 @@ def redis_commands() -> Table:
     groups: dict[tuple[str, str], list[str]] = defaultdict(list)
     for name, spec in COMMANDS.items():
         module = getattr(spec.run, "func", spec.run).__module__.rpartition(".")[2] if spec.is_on_database else ""
-        group = {"many_keys": "keys", "expiry": "TTL and time", "": "others"}.get(module, module)
+        group = {"many_keys": "keys", "expiry": "TTL and time", "": "others"}.get(module, module.replace("_", " "))
         groups[group, _when_atomic(name)].append(name.decode())
     order = [*dict.fromkeys(group for group, _ in groups)]
     rows = sorted(groups.items(), key=lambda row: order.index(row[0][0]))

@@ -41,7 +41,7 @@ LIMITS = {
     "the map": [
         ("keys and values", _setting("MAX_STORE_BYTES"), "the map is [full](full-map.md)"),
         ("number of keys", f"{StoreLimits().entries:,}, in proportion to MAX_STORE_BYTES", "the map is full"),
-        ("a value, a hash or a set", _setting("MAX_VALUE_BYTES"), f"413, {_OVER} or `SERVER_ERROR`"),
+        ("a string or a collection", _setting("MAX_VALUE_BYTES"), f"413, {_OVER} or `SERVER_ERROR`"),
         (
             "a key",
             f"1 to {MAX_KEY_BYTES:,} bytes of UTF-8, not beginning with U+0000; {MAX_COUNTER_KEY_BYTES:,} for a "
@@ -66,7 +66,7 @@ LIMITS = {
         ("a content type", f"{MAX_TYPE_BYTES} printable ASCII characters", "422"),
         ("`POST /map`", f"{MAX_ITEMS:,} keys; a body of twice MAX_VALUE_BYTES plus 64 KiB", "413"),
         ("`GET /map` as JSON", f"{_size(MAX_JSON_VALUES)} of values, {_size(MAX_JSON_BYTES)} of JSON", "422"),
-        ("`GET /map` of several keys, as lines", "about 2.7 MiB of hashes and sets", "422"),
+        ("`GET /map` of several keys, as lines", "about 2.7 MiB of collections", "422"),
         ("all feature flags in one response", _size(MAX_FLAGS_BYTES), "an error"),
         ("connections", _setting("MAX_CONNECTIONS"), "[a wait, and at last 503](routes.md#connections)"),
         ("watchers and subscribers", _setting("MAX_WATCHERS"), "503"),

@@ -51,7 +51,7 @@ function peerFaultRows(faults, strangers) {
   return strangers ? [problems, ['Strangers refused', count(strangers)]] : [problems];
 }
 
-/** Returns the row for a list such as `redis lpush:5,redis zadd:2`: the total, and the first three names. */
+/** Returns the row for a list such as `redis lpush:5,redis xadd:2`: the total, and the first three names. */
 function failureRow(label, list) {
   const items = [...list.matchAll(/([^ ,]+):(\d+)/g)];
   const total = items.reduce((sum, [, , times]) => sum + Number(times), 0);

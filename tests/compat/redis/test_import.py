@@ -63,6 +63,7 @@ def write_each_kind(port):
                 client.set(f"{name}/number", -7)
                 client.hset(f"{name}/hash", mapping={b"\xf6": b"\xf5\xf7", "empty": "", "n": 1})
                 client.sadd(f"{name}/set", "")
+                client.zadd(f"{name}/zset", {"": "-inf", b"\xf6": 0.1, "b": 1e17, "a": 1e17})
             for key in client.keys("expiring/*"):
                 client.expire(key, 3600)
             client.set("far", "x", px=2**60)
@@ -74,12 +75,12 @@ def test_imported_keys_equal_those_that_a_redis_client_writes(source, port, url,
     with RunningNode(*flags) as imported, RunningNode(*flags) as written:
         write_each_kind(port)
         write_each_kind(written.redis_port)
-        assert run_import(imported, url) == (0, "imported 22 keys\n", "")
+        assert run_import(imported, url) == (0, "imported 26 keys\n", "")
         ours, theirs = (run_command(node.url, "export")[1].splitlines() for node in (imported, written))
         for record, expected in zip(map(json.loads, ours), map(json.loads, theirs), strict=True):
             assert record.pop("expiry", 0) == pytest.approx(expected.pop("expiry", 0), abs=300e6)
             assert record == expected
-        assert imported.stats()["cacheEntries"] == ("22" if policy == "allkeys-lru" else "12")
+        assert imported.stats()["cacheEntries"] == ("26" if policy == "allkeys-lru" else "14")
         assert at(imported, db=15).incr("expiring/number") == -6
         at(imported).flushall()
         assert run_command(imported.url, "keys") == (0, b"", "")
@@ -90,21 +91,24 @@ def test_sessions_reach_all_nodes_and_a_second_run_undoes_no_logout(source, url,
     with source.pipeline(transaction=False) as pipeline:
         for number in range(count):
             pipeline.set(f"session/{number}", b"\x80" * 200, ex=3600)
-        pipeline.sadd("online", *range(3000)).hset("names", mapping={n: n for n in range(3000)}).execute()
+        pipeline.sadd("online", *range(3000)).hset("names", mapping={n: n for n in range(3000)})
+        pipeline.zadd("ranking", {n: n % 70 / 7 for n in range(3000)}).execute()
     source.config_resetstat()
-    assert run_import(nodes[0], url) == (0, f"imported {count + 2:,} keys\n", "")
+    assert run_import(nodes[0], url) == (0, f"imported {count + 3:,} keys\n", "")
     sent = {name.removeprefix("cmdstat_") for name in source.info("commandstats")} - {"config|resetstat"}
-    assert sent == {"info", "scan", "type", "pttl", "strlen", "get", "scard", "sscan", "hlen", "hscan", "memory|usage"}
+    of_collections = {"scard", "sscan", "hlen", "hscan", "zcard", "zscan", "memory|usage"}
+    assert sent == {"info", "scan", "type", "pttl", "strlen", "get", *of_collections}
     for node in nodes:
-        assert at(node).dbsize() == count + 2
+        assert at(node).dbsize() == count + 3
         assert 3000 < at(node).ttl("session/0") <= 3600
         assert at(node).smembers("online") == source.smembers("online")
         assert at(node).hgetall("names") == source.hgetall("names")
+        assert at(node).zrange("ranking", 0, -1, withscores=True) == source.zrange("ranking", 0, -1, withscores=True)
 
     at(nodes[1]).delete("session/1")
     at(nodes[2]).set("session/2", "newer", ex=3600)
     source.set("session/late", "straggler", ex=3600)
-    report = f"imported 1 key; {count + 2:,} existed or had been deleted\n"
+    report = f"imported 1 key; {count + 3:,} existed or had been deleted\n"
     assert run_import(nodes[0], url, "--skip-existing") == (0, report, "")
     expected = [None, b"newer", b"straggler"]
     wait_until(lambda: all(at(node).mget("session/1", "session/2", "session/late") == expected for node in nodes))
@@ -136,7 +140,9 @@ def test_keys_that_the_map_cannot_take_are_reported_and_not_read(tmp_path):
     first, *lines = output.splitlines()
     report = dict(zip(lines[::2], lines[1::2], strict=True))
     assert first == "imported 1 key"
-    lists = report.pop("skipped 4 keys of type list: only strings, hashes and sets are supported; keep them on Redis")
+    lists = report.pop(
+        "skipped 4 keys of type list: only strings, hashes, sets and sorted sets are supported; keep them on Redis"
+    )
     assert lists.count("'queue") == 3
     large = report.pop(
         "skipped 3 keys: the value is larger than MAX_VALUE_BYTES; raise it on all nodes, and import again with "

@@ -232,10 +232,10 @@ def test_node_that_was_paused_does_not_serve_a_deleted_session(own_nodes: list[R
     "call",
     [
         "lPush('l', 1)",
-        "zAdd('z', 1, 'a')",
+        "zPopMin('z')",
         "xAdd('x', '*', ['field' => 1])",
         "setBit('b', 0, true)",
-        """eval('return redis.call("ZADD", KEYS[1], 1, "a")', ['z'], 1)""",
+        """eval('return redis.call("ZPOPMIN", KEYS[1])', ['z'], 1)""",
     ],
 )
 def test_phpredis_throws_for_an_unsupported_command(nodes: list[RunningNode], call: str) -> None:
@@ -252,26 +252,10 @@ def test_phpredis_throws_for_a_too_long_value(nodes: list[RunningNode]) -> None:
 def test_each_unsupported_command_is_logged_once(nodes: list[RunningNode]) -> None:
     node, since = nodes[2], len(nodes[2].log)
     with connected(node.redis_port) as client:
-        for words in (("LPUSH", "l", "a"), ("XLEN", "x"), ("ZADD", "z", 1, "a")):
+        for words in (("LPUSH", "l", "a"), ("XLEN", "x"), ("ZPOPMIN", "z")):
             assert {reply.split()[0] for reply in client.pipeline([words] * 100)} == {"-UNSUPPORTED"}
             wait_for_warning(node, since, words[0])
     assert len(node.log[since:].splitlines()) < 10
-
-
-def test_refused_scan_does_not_shift_the_replies_of_phpredis(nodes: list[RunningNode], pods: list[redis.Redis]) -> None:
-    pods[0].mset({"a": "value of a", "b": "value of b", "c": "value of c"})
-    code = """
-        $cursor = null;
-        try { $redis->zScan('tags', $cursor); } catch (RedisException $error) {}
-        foreach (['a', 'b', 'c'] as $key) {
-            try { $result[$key] = $redis->get($key); } catch (RedisException $error) { $result[$key] = 'thrown'; }
-        }
-    """
-    for key, value in php(nodes[0].redis_port, code).items():
-        assert value in (f"value of {key}", "thrown")
-    with connected(nodes[0].redis_port) as client:
-        assert client.ask("ZSCAN", "tags", 0).startswith("-UNSUPPORTED ")
-        assert client.stream.read(1) == b""
 
 
 # WATCH

@@ -12,7 +12,7 @@ import pytest
 
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.collection import Fields
-from gossip.store.entries.value_types import HASH
+from gossip.store.entries.value_types import SORTED_SET
 from tests.integration.page.browser import Browser
 from tests.integration.page.fake_node import FakeNode, peer
 
@@ -73,7 +73,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
 def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: FakeNode) -> None:
     node.stats |= {
         "nUnackedWrites": 4,
-        "refusedCommands": "redis lpush:5,redis zadd:2,redis xadd:1,memcached unknown:1",
+        "refusedCommands": "redis lpush:5,redis zpopmin:2,redis xadd:1,memcached unknown:1",
         "failedAtomicCommands": "busy:2,no_majority:1",
         "nPeerFaults": 6,
         "nStrangerReqs": 6,
@@ -83,7 +83,7 @@ def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: F
     }
     browser.open(node.url)
     browser.wait_for_text("#verdict", "No peers yet")
-    assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zadd, xadd, …)"]
+    assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zpopmin, xadd, …)"]
     assert (facts(browser)["Hit rate"], facts(browser)["Lag, p99"]) == ("75 %", "> 5 min")
     assert (facts(browser)["Problems with peers"], facts(browser)["Strangers refused"]) == ("0", "6")
 
@@ -95,12 +95,12 @@ def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) ->
     assert browser.texts("#peer-rows .release") == ["1.2.3", "older release 0.5.0"]
 
 
-def test_hash_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:
-    node.store.write(b"cart", Fields.of({b"apples": b"3"}).encoded, VOLATILE_LRU.make_attributes(0, HASH))
+def test_collection_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:
+    node.store.write(b"scores", Fields.of({b"ann": b"3"}).encoded, VOLATILE_LRU.make_attributes(0, SORTED_SET))
     browser.open(node.url)
-    browser.wait(lambda: browser.texts("#key-rows .value") == ['{"apples": "3"}'], "the hash")
+    browser.wait(lambda: browser.texts("#key-rows .value") == ['[["ann", 3]]'], "the sorted set")
     browser.element("#key-rows summary").click()
-    browser.wait(lambda: browser.texts(".whole dd")[3:] == ["fake-0", "never", "hash"], "the details")
+    browser.wait(lambda: browser.texts(".whole dd")[3:] == ["fake-0", "never", "zset"], "the details")
 
 
 def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser, node: FakeNode) -> None:

@@ -175,8 +175,8 @@ def test_script_with_undeclared_keys_publishes_once_after_its_writes(node: Runni
 
 
 def test_command_that_a_script_swallows_is_logged(node: RunningNode, client: Client) -> None:
-    assert client.ask("EVAL", "redis.pcall('ZADD', 'z', 1, 'a') return 1", 0) == 1
-    wait_until(lambda: 'msg="command refused" protocol=redis command=zadd error="UNSUPPORTED' in node.log)
+    assert client.ask("EVAL", "redis.pcall('ZPOPMIN', 'z') return 1", 0) == 1
+    wait_until(lambda: 'msg="command refused" protocol=redis command=zpopmin error="UNSUPPORTED' in node.log)
 
 
 def test_missing_library_is_refused_and_logged() -> None:

@@ -16,7 +16,7 @@ from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
 
-API = ("api", "api-updates", "api-events", "openfeature", "routes", "export-format", "api-reports")
+API = ("api", "api-updates", "api-events", "openfeature", "routes", "export-format", "api-reports", "redis")
 
 
 class Terminal:

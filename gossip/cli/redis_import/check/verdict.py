@@ -24,6 +24,7 @@ from gossip.frontends.redis.command_table import RUNS_SCRIPT
 from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, EvictionPolicy
 from gossip.observability.near_limit import WARN_FROM
 from gossip.parsing.units import format_size
+from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
 
 UNKNOWN = "unknown"
@@ -79,6 +80,7 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
     advice = [
         *map(_Advice, [_describe_settings(settings), *(warning("source", text) for text in facts.warnings)]),
         *map(_Advice, [*_check_commands(facts), *_check_write_rate(facts), *_check_notifications(facts)]),
+        *map(_Advice, _check_sorted_sets(facts)),
         *_check_scripts(facts, settings),
         *map(_Advice, _check_keys(facts)),
         *_check_values(facts, settings),
@@ -209,6 +211,13 @@ def _check_notifications(facts: Facts) -> Iterator[Finding]:
         yield warning(subject, f"keyspace notifications are on, though no client is subscribed now: {remedy}")
     elif is_on is None and may_listen:
         yield unknown(subject, f"clients subscribe, and CONFIG GET doesn't tell if to keyspace notifications: {remedy}")
+
+
+def _check_sorted_sets(facts: Facts) -> Iterator[Finding]:
+    """Warns of a queue that only polls a sorted set. A node runs its commands, which are those of a rate limit."""
+    if "zadd" in (facts.calls or ()) or any(value_type is SORTED_SET for value_type, _ in facts.stored):
+        risk = "if one is a queue, as with arq, its jobs can be lost when pods fail or stop"
+        yield warning("queues", f"clients use sorted sets; {risk}: keep a queue on Redis")
 
 
 def _check_scripts(facts: Facts, settings: Settings) -> Iterator[_Advice]:

@@ -13,7 +13,7 @@ from gossip.cli.redis_import.keys import Key, Obstacle
 from gossip.config.settings import load_settings
 from gossip.frontends.redis.command_table import COMMANDS
 from gossip.frontends.redis.commands.unsupported import UNSUPPORTED
-from gossip.store.entries.value_types import STRING
+from gossip.store.entries.value_types import SORTED_SET, STRING
 from tests.unit.cli.redis_import.facts import about, server
 
 FITS = (0, "fits with these settings")
@@ -57,17 +57,29 @@ def test_commands_of_operators_do_not_spoil_the_verdict(name):
 
 
 @pytest.mark.parametrize(
-    "name", ["brpop", "zadd", "xgroup|create", "client|tracking", "client|reply", "function|load", "json.set", "substr"]
+    "name",
+    ["brpop", "zpopmin", "xgroup|create", "client|tracking", "client|reply", "function|load", "json.set", "substr"],
 )
 def test_refused_command_does_not_fit(name):
     assert outcome(server(calls={name: 1})) == (1, "does not fit, because of: commands")
+
+
+def test_sorted_sets_fit_with_a_warning_about_queues():
+    empty_queue, without_statistics = server(calls={"zadd": 5, "zrangebyscore": 900, "zrem": 5}), server(calls=None)
+    without_statistics.stored[SORTED_SET, True] = Group(1, 100)
+    assert outcome(empty_queue) == FITS
+    for facts in empty_queue, without_statistics:
+        assert about("queues", facts) == [
+            "warning clients use sorted sets; if one is a queue, as with arq, its jobs can be lost when pods fail or "
+            "stop: keep a queue on Redis"
+        ]
 
 
 def test_refused_commands_share_a_line_with_their_remedy():
     calls = {"lpush": 20, "brpop": 3000, "llen": 1, "rpush": 7, "lrem": 2}
     assert about("commands", server(calls=calls))[0] == (
         "wrong BRPOP (3,000 calls), LPUSH (20 calls), RPUSH (7 calls), LREM (2 calls) and 1 more: Gossipcar has no "
-        "lists; use a Redis server for queues, or store the data in a string, hash or set"
+        "lists; use a Redis server for queues, or store the data in a string, hash, set or sorted set"
     )
 
 
@@ -107,7 +119,7 @@ def test_known_obstacle_outweighs_what_is_unknown():
     facts = server(calls=None, sessions=300_000)
     needs = "does not fit with these settings; it needs MAX_STORE_BYTES=160Mi, and unknown are: commands"
     assert outcome(facts) == (1, needs)
-    facts.refused_types["zset"].add(Key(2, b"ranking", "zset"))
+    facts.refused_types["stream"].add(Key(2, b"events", "stream"))
     assert outcome(facts) == (1, "does not fit, because of: types; the rest needs MAX_STORE_BYTES=160Mi")
 
 

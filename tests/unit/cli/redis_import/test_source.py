@@ -38,6 +38,7 @@ STRING = {
     "GET": bulk("v"),
 }
 HASH = STRING | {"TYPE": b"+hash\r\n", "HLEN": b":1\r\n", "HGETALL": encode("f", "v")}
+SORTED_SET = STRING | {"TYPE": b"+zset\r\n", "ZCARD": b":900\r\n"}
 
 
 @contextmanager
@@ -101,6 +102,17 @@ def test_key_that_vanishes_is_left_out(replies):
 )
 def test_obstacle_that_shows_only_in_the_value_is_reported(replies, obstacle):
     assert read_all(replies) == [(b"k", obstacle)]
+
+
+def test_sorted_set_is_put_in_order_with_our_spelling_and_the_latest_score_of_a_member():
+    pages = [page("7", "b", "0.1", "a", "inf"), page("0", "c", "100000000000000000", "a", "-1")]
+    ((_, value),) = read_all(SORTED_SET | {"ZSCAN": pages})
+    assert [*Fields(value).items()] == [(b"a", b"-1"), (b"b", b"0.10000000000000001"), (b"c", b"1e+17")]
+
+
+def test_score_that_is_no_number_ends_the_import():
+    with pytest.raises(SourceError, match="to ZSCAN is not that of a Redis server"):
+        read_all(SORTED_SET | {"ZSCAN": page("0", "a", "nan")})
 
 
 def test_record_has_the_ttl_of_its_key():

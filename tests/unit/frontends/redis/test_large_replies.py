@@ -49,6 +49,26 @@ def test_large_hash_is_read_whole_and_in_step(protocol: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_large_sorted_set_is_read_in_both_directions(protocol: int) -> None:
+    scores = {member: b"%d" % (7 ** (len(value) % 20)) for member, value in awkward_hash().items()}
+    ordered = sorted(scores, key=lambda member: (float(scores[member]), member))
+
+    def scored(members: list[bytes]) -> list[object]:
+        spelled = {member: b"%.17g" % float(scores[member]) for member in members}
+        return [[member, f",{score.decode()}"] for member, score in spelled.items()] if protocol == 3 else flat(spelled)
+
+    reads = [("ZRANGE", "z", 0, -1, "WITHSCORES"), ("ZREVRANGE", "z", 5, -6, "WITHSCORES"), ("PING",)]
+    reads.append(("ZREVRANGEBYSCORE", "z", "inf", 0, "LIMIT", 900, 1000))
+    expected = [scored(ordered), scored(ordered[::-1][5:-5]), "+PONG", ordered[::-1][900:1900]]
+    with Redis() as node, node.client() as client:
+        client.pipeline([("HELLO", protocol), ("ZADD", "z", *flat(scores)[::-1])])
+        assert client.pipeline(reads) == expected
+        assert client.pipeline([("MULTI",), *reads, ("DEL", "z"), ("EXEC",)])[-1] == [*expected, 1]
+        wait_until(lambda: node.memory.total == 0, what="the release of the replies")
+
+
+@pytest.mark.slow
 def test_large_sets_are_combined(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("gossip.store.entries.collection.MAX_COMPARED_FIELDS", 1000)
     evens, thirds = ({b"%d" % number for number in range(0, 12_000, step)} for step in (2, 3))
@@ -80,13 +100,18 @@ def test_few_members_of_a_large_set_are_found_without_a_walk(monkeypatch: pytest
 
     with Redis() as node, node.client() as client:
         client.pipeline([("SADD", "s", *range(20_000)), ("SADD", "few", 5, -1), ("HSET", "h", *range(40_000))])
+        client.ask("ZADD", "z", *range(40_000))
         monkeypatch.setattr(Fields, "strings", count_strings)
         assert client.ask("SINTER", "s", "few") == [b"5"]
         assert len({*client.ask("SRANDMEMBER", "s", 3)}) == len(client.ask("SRANDMEMBER", "s", -3)) == 3
         field, value = client.ask("HRANDFIELD", "h", 1, "WITHVALUES")
         assert int(value) == int(field) + 1
         assert (client.ask("SISMEMBER", "s", client.ask("SPOP", "s")), client.ask("SCARD", "s")) == (0, 19_999)
-    assert len(decoded) < 100
+        assert len(decoded) < 100
+        reads = [("ZRANGE", "z", 15_000, 15_000), ("ZCOUNT", "z", 10, "(30000"), ("ZRANK", "z", 39_999)]
+        assert client.pipeline(reads) == [[b"30001"], 14_995, 19_999]
+        assert client.pipeline([("ZADD", "z", 777, "new"), ("ZREMRANGEBYSCORE", "z", 0, 20_000)]) == [1, 10_002]
+        assert len(decoded) < 400
 
 
 @pytest.mark.parametrize("count", [1, 150], ids=["by offset", "by walk"])

@@ -41,11 +41,12 @@ def test_resp3_has_maps_sets_and_pairs():
 @pytest.mark.parametrize(
     "line",
     ["HSET h f v", "HSETNX h f w", "HDEL h g", "HINCRBY h n 0", "SADD s m", "SREM s x", "SPOP s 0", "SUNIONSTORE s s",
-     "SMOVE s s m", "RENAME h h", "SETRANGE t 0 te", "SREM missing m", "GETDEL missing"],
+     "SMOVE s s m", "RENAME h h", "SETRANGE t 0 te", "SREM missing m", "GETDEL missing", "ZADD z 1.0 m",
+     "ZADD z GT 0 m", "ZINCRBY z 0 m", "ZREM z x", "ZREMRANGEBYSCORE z -inf (1", "ZADD missing XX 1 m"],
 )  # fmt: skip
 def test_write_that_changes_nothing_writes_nothing(line):
     with serving() as redis, redis.client() as client:
-        ask(client, "HSET h f v n 1", "SADD s m", "SET t text")
+        ask(client, "HSET h f v n 1", "SADD s m", "SET t text", "ZADD z 1 m")
         before = redis.store.fingerprint()
         assert not str(client.ask(*line.split())).startswith("-")
         assert redis.store.fingerprint() == before
@@ -80,14 +81,16 @@ def test_only_collections_with_a_ttl_are_evicted():
         ask(client, "HSET kept f v", "SADD persisted m", "EXPIRE persisted 900", "PERSIST persisted")
         ask(client, "HSET expiring f v", "EXPIRE expiring 900", "HSET expiring g v")
         ask(client, "SADD old m", "EXPIRE old 900", "RENAME old renamed")
+        ask(client, "ZADD lasting 1 m", "ZADD window 1 m", "EXPIRE window 900", "ZADD window 2 n")
         client.pipeline([("SETEX", number, 900, bytes(1000)) for number in range(60)])
-        assert ask(client, "TYPE kept", "TYPE persisted", "EXISTS expiring renamed") == ["+hash", "+set", 0]
+        assert ask(client, "TYPE kept", "TYPE persisted", "TYPE lasting") == ["+hash", "+set", "+zset"]
+        assert client.ask("EXISTS", "expiring", "renamed", "window") == 0
 
 
 @pytest.mark.parametrize(
     "growth",
     [("HSET", "h", "g", b"\xf6" * 2500), ("COPY", "h", "g"), ("COPY", "s", "t"), ("SUNIONSTORE", "t", "s"),
-     ("SETRANGE", "t", 4000, "x")],
+     ("SETRANGE", "t", 4000, "x"), ("ZADD", "z", 1, bytes(4000))],
 )  # fmt: skip
 def test_transaction_whose_values_would_not_fit_runs_no_command(growth):
     with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
@@ -121,7 +124,7 @@ def test_damaged_hash_is_a_string_or_gives_an_error():
         redis.store.write(b"damaged", encoded.replace(b"v", b"\xf6"), HASH_TYPE)
         client.ask("SET", "lookalike", encoded)
         assert ask(client, "GET text", "GET lookalike", "HGETALL damaged", "DEL damaged") == [
-            b"not a hash", encoded, "-WRONGTYPE the key holds a damaged hash or set; delete it", 1
+            b"not a hash", encoded, "-WRONGTYPE the key holds a damaged hash, set or sorted set; delete it", 1
         ]  # fmt: skip
 
 
@@ -142,19 +145,22 @@ def test_copy_to_another_database_is_refused():
 
 
 @pytest.mark.parametrize(
-    "lines", [["SMEMBERS s"], ["SPOP s 500"], ["SUNIONSTORE t s"], ["MULTI", "SMEMBERS s", "EXEC"]]
-)
-def test_other_clients_are_served_while_a_large_set_is_decoded(monkeypatch, lines):
-    started, resumed, decode = threading.Event(), threading.Event(), Fields.spans
+    "lines",
+    [["SMEMBERS s"], ["SPOP s 500"], ["SUNIONSTORE t s"], ["MULTI", "SMEMBERS s", "EXEC"], ["ZRANGE z 0 -1"],
+     ["ZREVRANGEBYSCORE z +inf 0"], ["ZSCAN z 0"]],
+)  # fmt: skip
+def test_other_clients_are_served_while_a_large_collection_is_decoded(monkeypatch, lines):
+    started, resumed, decode = threading.Event(), threading.Event(), Fields.spans_between
 
-    def slow_decode(fields):
+    def slow_decode(fields, *bounds):
         started.set()
         resumed.wait(30)
-        return decode(fields)
+        return decode(fields, *bounds)
 
     with serving() as redis, redis.client() as client, redis.client() as other:
         client.ask("SADD", "s", *range(1001))
-        monkeypatch.setattr(Fields, "spans", slow_decode)
+        client.ask("ZADD", "z", *range(2002))
+        monkeypatch.setattr(Fields, "spans_between", slow_decode)
         client.send([line.split() for line in lines])
         try:
             assert started.wait(30)
