@@ -1,7 +1,9 @@
 """Keeps the C library from holding on to freed memory. Only glibc needs this; elsewhere the functions do nothing."""
 
 import os
-from contextlib import suppress
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 MAX_ARENAS = 2
 """Number of heaps that all threads share. By default, glibc gives threads up to eight heaps per core, and memory that
@@ -14,13 +16,44 @@ threshold up to 32 MiB, and large values would then leave holes in the heaps tha
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 """The numbers of the parameters for `mallopt`, from glibc's `malloc.h`."""
 
+REUSED_BYTES = 9 * 2**20
+"""Replaces `MMAP_BYTES` within `reusing_large_blocks`. It covers the values of `MAX_VALUE_BYTES=8Mi`."""
+
+_reuse_lock = threading.Lock()
+_reusing_threads = 0
+
 
 def configure_allocator() -> None:
     """Sets `MMAP_BYTES`, and `MAX_ARENAS` unless MALLOC_ARENA_MAX is set. Call this before starting threads."""
-    _call_libc("mallopt", _M_MMAP_THRESHOLD, MMAP_BYTES)
-    _call_libc("mallopt", _M_TRIM_THRESHOLD, 2 * MMAP_BYTES)  # the ratio that glibc keeps while it adapts them itself
+    _set_thresholds(MMAP_BYTES)
     if "MALLOC_ARENA_MAX" not in os.environ:
         _call_libc("mallopt", _M_ARENA_MAX, MAX_ARENAS)
+
+
+@contextmanager
+def reusing_large_blocks() -> Iterator[None]:
+    """Lets the process reuse freed blocks of up to `REUSED_BYTES` while any thread is within the `with` block.
+
+    It is for work that copies a large value again and again. Each copy would otherwise get new pages, and their page
+    faults take about ten times as long as the copying.
+    """
+    _count_reusing_threads(1)
+    try:
+        yield
+    finally:
+        _count_reusing_threads(-1)
+
+
+def _count_reusing_threads(change: int) -> None:
+    global _reusing_threads
+    with _reuse_lock:
+        _reusing_threads += change
+        _set_thresholds(REUSED_BYTES if _reusing_threads else MMAP_BYTES)
+
+
+def _set_thresholds(mmap_bytes: int) -> None:
+    _call_libc("mallopt", _M_MMAP_THRESHOLD, mmap_bytes)
+    _call_libc("mallopt", _M_TRIM_THRESHOLD, 2 * mmap_bytes)  # the ratio that glibc keeps while it adapts them itself
 
 
 def release_free_memory() -> None:

@@ -19,6 +19,11 @@ def peak_memory(pid: int) -> int:
     return int(kib[1]) * KIB
 
 
+def page_faults(pid: int) -> int:
+    """Returns the number of minor page faults of a process: one for each new page that it has touched."""
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[7])
+
+
 def cpu_seconds(pid: int) -> float:
     """Returns the CPU time, user plus system, that a process has used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

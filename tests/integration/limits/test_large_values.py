@@ -16,7 +16,7 @@ import requests
 from tests.support.cluster import cluster, have_equal_stores, peers_flag
 from tests.support.margins import assert_below
 from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.probes import peak_memory, resident
+from tests.support.probes import page_faults, peak_memory, resident
 from tests.support.resp import connected
 
 pytestmark = pytest.mark.cpu
@@ -127,6 +127,17 @@ def test_replaced_values_do_not_pile_up_for_a_paused_peer():
         with ThreadPoolExecutor(30) as pool:
             list(pool.map(lambda _: requests.put(f"{node.url}/map/k0?wait=1&timeout=1", BINARY), range(30)))
         assert_below((peak_memory(node.process.pid) - idle_bytes) / MIB - 8, 128, "MiB besides the entries")
+
+
+def test_script_that_removes_members_one_by_one_takes_no_new_pages_for_each():
+    """Laravel flushes a tag in this way. With 1,500 page faults per member, it would run out of SCRIPT_CPU_SECONDS."""
+    members = [f"{number:0120}" for number in range(50_000)]
+    script = "for i = 1, #ARGV do redis.call('SREM', KEYS[1], ARGV[i]) end return redis.call('SCARD', KEYS[1])"
+    with RunningNode(*FLAGS) as node, connected(node.redis_port, SECONDS) as client:
+        assert client.ask("SADD", "tag", *members) == 50_000
+        before = page_faults(node.process.pid)
+        assert client.ask("EVAL", script, 1, "tag", *members[:500]) == 49_500
+        assert_below((page_faults(node.process.pid) - before) / 500, 200, "page faults per member")
 
 
 def test_value_that_json_makes_six_times_as_long():
