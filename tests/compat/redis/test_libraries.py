@@ -3,6 +3,7 @@
 Redis passes these tests too (`REDIS_TEST_TARGET=redis`).
 """
 
+import asyncio
 import shutil
 import threading
 from collections import Counter
@@ -15,6 +16,8 @@ import django.conf
 import pytest
 import redis
 import requests
+from cashews import Cache
+from cashews.exceptions import CircuitBreakerOpen, RateLimitError
 from django_redis.cache import RedisCache
 from flask import Flask
 from flask_limiter import Limiter
@@ -118,6 +121,47 @@ def test_flask_limiter_admits_exactly_its_limit(servers: Servers, strategy: str)
     assert tally(race(pods, lambda pod, _: pod[0].get("/").status_code)) == {200: 20, 429: 40}
 
 
+# cashews
+
+cashews_warning = pytest.mark.filterwarnings("ignore:Call to deprecated close")
+
+
+def race_in_cashews(servers: Servers, decorate: Callable[[Cache], Callable]) -> dict[type, int]:
+    """Calls a decorated function that raises LookupError in all pods at once, round after round. Counts the errors.
+
+    cashews doesn't count calls that began later, so a round that crosses a limit can exceed it, on Redis too. The
+    tests' limits are therefore multiples of three.
+    """
+
+    async def fail() -> None:
+        raise LookupError
+
+    async def run() -> list[list]:
+        pods = [Cache() for _ in servers.ports]
+        for cache, port in zip(pods, servers.ports, strict=True):
+            cache.setup(f"redis://127.0.0.1:{port}", socket_timeout=60, suppress=False)
+        calls = [decorate(cache)(fail) for cache in pods]
+        try:
+            return [await asyncio.gather(*(call() for call in calls), return_exceptions=True) for _ in range(ROUNDS)]
+        finally:
+            for cache in pods:
+                await cache.close()
+
+    return tally([[*map(type, errors)] for errors in asyncio.run(run())])
+
+
+@cashews_warning
+def test_cashews_admits_exactly_its_limit(servers: Servers) -> None:
+    errors = race_in_cashews(servers, lambda cache: cache.slice_rate_limit(21, period="1h"))
+    assert errors == {LookupError: 21, RateLimitError: 39}
+
+
+@cashews_warning
+def test_cashews_circuit_breaker_opens_for_all_pods(servers: Servers) -> None:
+    errors = race_in_cashews(servers, lambda cache: cache.circuit_breaker(50, period="1h", ttl="1h", min_calls=19))
+    assert errors == {LookupError: 21, CircuitBreakerOpen: 39}
+
+
 # django-redis
 
 
@@ -173,11 +217,15 @@ def status(url: str) -> int:
 # Laravel
 
 
+def php(script: str) -> Callable[[int], list[str]]:
+    """Returns the `command` for `applications` that serves a script of `programs/`."""
+    return lambda port: [program("php"), "-q", "-S", f"127.0.0.1:{port}", str(PROGRAMS / script)]
+
+
 @pytest.fixture(scope="module")
 def laravel(servers: Servers) -> Iterator[list[str]]:
     """The URL of `programs/laravel.php` in each pod."""
-    script = str(PROGRAMS / "laravel.php")
-    with applications(servers, lambda port: [program("php"), "-q", "-S", f"127.0.0.1:{port}", script]) as urls:
+    with applications(servers, php("laravel.php")) as urls:
         yield urls
 
 
@@ -227,3 +275,14 @@ def test_laravel_throttle_admits_exactly_its_limit(laravel: list[str]) -> None:
 
 def test_laravel_throttle_with_redis_admits_exactly_its_limit(laravel: list[str]) -> None:
     assert tally(race(laravel, lambda url, _: status(f"{url}/throttle-with-redis"))) == {200: 20, 429: 40}
+
+
+# Symfony
+
+
+def test_symfony_lock_has_one_holder_or_many_readers(servers: Servers, clients: list[redis.Redis]) -> None:
+    with applications(servers, php("symfony_lock.php")) as urls:
+        winners(race(urls, lambda url, number: ask(f"{url}/acquire/job-{number}")))
+        assert race(urls, lambda url, _: ask(f"{url}/acquireRead/report"), rounds=1) == [[True] * 3]
+        assert (ask(f"{urls[0]}/acquire/report"), ask(f"{urls[0]}/acquireRead/job-0")) == (False, False)
+    assert [round(client.ttl("job-0"), -3) for client in clients] == [1000] * 3, "the TTL comes from a score"
