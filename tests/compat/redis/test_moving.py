@@ -58,10 +58,13 @@ def test_users_stay_logged_in_on_the_way_from_redis_and_back(tmp_path) -> None:
 
         cookies["dan"] = log_in(new, "dan")
         sidecar.pipeline().hset("cart", "apples", 2).expire("cart", 3600).sadd("tags", "new").incr("visits").execute()
+        scores = {b"first": 1798532950978.7595, b"last": float("inf")}
+        sidecar.zadd("window", scores)
         server.flushdb()
         program = GOING_BACK.replace("localhost:6379", f"127.0.0.1:{nodes[0].redis_port}")
-        assert python("-c", program) == "copied 6 keys\n"
+        assert python("-c", program) == "copied 7 keys\n"
         assert [user(old, each) for each in cookies.values()] == ["ann", "anonymous", "cay", "dan"]
         assert (server.hgetall("cart"), server.smembers("tags")) == ({b"apples": b"2"}, {b"new"})
+        assert dict(server.zrange("window", 0, -1, withscores=True)) == scores
         assert (server.get("visits"), server.ttl("visits")) == (b"1", -1)
         assert 3000 < server.ttl("cart") <= 3600
