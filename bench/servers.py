@@ -8,7 +8,7 @@ import re
 import secrets
 import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -121,15 +121,16 @@ def cluster(
     has_tls: bool = False,
     writers: int | None = None,
     first_python_flags: Sequence[str] = (),
+    route: Callable[[int], int] = lambda port: port,
 ) -> Iterator[Cluster]:
     """Runs `size` nodes from the code in `root`, with the Redis port open, and with the given flags.
 
     `writers` is the number of nodes, from the first on, that will get writes; by default all. `first_python_flags` are
-    arguments for the Python interpreter of the first node.
+    arguments for the Python interpreter of the first node. For a node's peer port, `route` returns the port at which
+    the other nodes reach it.
     """
     ports = free_ports(size)
-    if size > 1:
-        flags = ("--peers=" + ",".join(f"localhost:{port}" for port in ports), *flags)
+    routes = {port: route(port) for port in ports}
     with ExitStack() as stack:
         secret = stack.enter_context(secret_file())
         if has_secret:
@@ -143,7 +144,9 @@ def cluster(
         nodes = []
         for port in ports:
             python_flags = () if nodes else first_python_flags
-            node = RunningNode("--redis-port=0", *flags, peer_port=port, root=root, python_flags=python_flags)
+            peers = ",".join(f"localhost:{peer if peer == port else routes[peer]}" for peer in ports)
+            own_flags = ["--redis-port=0", f"--peers={peers}"] if size > 1 else ["--redis-port=0"]
+            node = RunningNode(*own_flags, *flags, peer_port=port, root=root, python_flags=python_flags)
             nodes.append(stack.enter_context(node))
         running = Cluster(nodes)
         running.wait_until_formed(writers or size)

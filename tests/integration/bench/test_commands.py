@@ -14,6 +14,7 @@ from tests.support.nodes import ROOT
 TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
+    "network": ["--round-trips=0.3", "--seconds=0.02"],
     "atomic": TINY,
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
