@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, quick, cpu, waiting, simulation, alone]
+        stage: [lint, cpu, waiting, simulation, alone, quick]
     steps:
       # Without git, the checkout has no history. The tests of rolling upgrades need the code of earlier releases.
       - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git && git config --system safe.directory '*'
