@@ -46,6 +46,7 @@ def pytest_collection() -> Iterator[None]:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.pluginmanager.hasplugin("xdist"):
+        items.sort(key=lambda item: not item.get_closest_marker("early"))
         for item in items:
             if item.get_closest_marker("independent"):
                 continue

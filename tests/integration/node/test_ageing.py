@@ -60,6 +60,7 @@ def minutes(name: str, by_hour: dict[int, float]) -> str:
 
 
 @pytest.mark.cpu
+@pytest.mark.early
 @pytest.mark.ordinary_cases("volatile-lru-application")
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
