@@ -4,7 +4,7 @@ Three nodes have a peer secret, and Redis has no replicas. Relays add the same l
 and to the link to Redis. One redis-py client sends a request at a time, with 300-byte values; the requests, the servers
 and the round trips take turns. Each figure is a median.
 
-The relays share the cores with the servers. That counts against the sidecar, whose writes pass two relays at once.
+The relays share the cores with the servers. That can count against the sidecar, whose writes pass two relays at once.
 """
 
 import math
@@ -50,13 +50,12 @@ def write(client: "Redis", key: str) -> None:
     client.set(key, VALUE, ex=TTL_SECONDS)
 
 
-ONE_READ = "one read"
 PAGE = f"{MANY_READS} reads, one by one, and a write"
 SESSION = "a session's read and write"
 PLAIN_WRITE = "one write"
 ATOMIC_WRITE = "a rate limit's `INCR`"
 REQUESTS: dict[str, Callable[["Redis", list[str]], object]] = {
-    ONE_READ: lambda client, keys: read(client, keys[:1]),
+    "one read": lambda client, keys: read(client, keys[:1]),
     PAGE: lambda client, keys: (read(client, keys), write(client, keys[0])),
     f"{MANY_READS} reads in one `MGET`, and a write": lambda client, keys: (
         read_at_once(client, keys),
@@ -81,12 +80,12 @@ class Figures(NamedTuple):
         sidecar, redis = self.sidecar[request], self.redis[request]
         return [f"{rounded(sidecar)} ms", f"{rounded(redis)} ms", rounded(sidecar / redis)]
 
-    def break_even(self, write: str) -> int | None:
+    def break_even(self, write_request: str) -> int | None:
         """Returns the fewest reads, sent one by one, that make up for a write's latency; None if reads save nothing."""
         saved = {request: self.redis[request] - self.sidecar[request] for request in REQUESTS}
-        # `ONE_READ` wouldn't do: the first command after a pause also wakes the processes up, and the others don't.
+        # A single read wouldn't do: only the first command after a pause has to wake the processes up.
         saved_per_read = (saved[PAGE] - saved[SESSION]) / (MANY_READS - 1)
-        return max(0, math.floor(-saved[write] / saved_per_read) + 1) if saved_per_read > 0 else None
+        return max(0, math.floor(-saved[write_request] / saved_per_read) + 1) if saved_per_read > 0 else None
 
 
 def rounded(figure: float) -> str:
