@@ -60,6 +60,13 @@ DIALOGUES = [
     {"SADD s 1": 1, "SADD t 1 2": 2, "SUNION s t": [b"1", b"2"], "SUNIONSTORE u s t": 2, "SMEMBERS u": [b"1", b"2"]},
     {"SADD s x y": 2, "SADD t y z": 2, "SINTERSTORE u s t": 1, "SMEMBERS u": [b"y"]},
     {"SADD s x y": 2, "SADD t y z": 2, "SDIFFSTORE u s t": 1, "SMEMBERS u": [b"x"]},
+    # Sorted sets
+    {"ZADD z 2 x 1 y": 2, "ZINCRBY z 0.5 x": b"2.5", "ZSCORE z y": b"1", "ZMSCORE z w x": [None, b"2.5"]},
+    {"ZADD z 2 x 1 y": 2, "ZCARD z": 2, "ZCOUNT z (1 inf": 1, "ZRANK z x": 1, "ZREVRANK z x": 0, "TYPE z": "+zset"},
+    {"ZADD z 2 x 1 y": 2, "ZRANGE z 0 0 WITHSCORES": [b"y", b"1"], "ZREVRANGE z 0 -1": [b"x", b"y"]},
+    {"ZADD z 2 x 1 y": 2, "ZRANGEBYSCORE z 1 2 LIMIT 1 1": [b"x"], "ZREVRANGEBYSCORE z 2 1": [b"x", b"y"]},
+    {"ZADD z 1 w 2 x 3 y": 3, "ZREMRANGEBYSCORE z 0 1": 1, "ZREMRANGEBYRANK z 1 1": 1, "ZREM z x y": 1, "EXISTS z": 0},
+    {"ZADD z 1 x": 1, "ZADD z nan y": "-ERR value is not a valid float", "ZSCAN z 0": [b"0", [b"x", b"1"]]},
     # Transactions and scripts
     {"WATCH a": "+OK", "SET a 1": "+OK", "MULTI": "+OK", "INCR a": "+QUEUED", "EXEC": None, "GET a": b"1"},
     {"WATCH a": "+OK", "SET a 1": "+OK", "UNWATCH": "+OK", "MULTI": "+OK", "INCR a": "+QUEUED", "EXEC": [2]},
