@@ -6,7 +6,8 @@ The *command* here is a whole group of jobs (`group.py`).
 2. *Run* the command on a draft of the map, and store its writes with the ballot as their timestamp. While a long
    command runs, *renew* its lease by repeating the reserve. If it has found further keys, try once to *extend* the
    reservation to them, and run it again.
-3. *Commit*: send the writes to the peers, and release the keys in the same message.
+3. *Commit*: send the writes to the peers, and release the keys in the same message. Voters get deltas in place of
+   large values (`deltas.py`).
 
 There is no leader, and nodes may disagree about the membership. Invariants:
 
@@ -25,21 +26,23 @@ There is no leader, and nodes may disagree about the membership. Invariants:
 
 import math
 import random
-from collections.abc import Callable, Collection, Generator, Sequence, Set
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
+from gossip.atomic.deltas import Entries, find_bases
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority
 from gossip.atomic.execution import Execution
 from gossip.atomic.messages import NODE_COUNTS, Request, Step, Vote
-from gossip.atomic.participant import Entries, Participant, checksums, entry_keys
+from gossip.atomic.participant import Participant, checksums, entry_keys
 from gossip.atomic.reservations import LEASE_SECONDS, MAX_HOLD_SECONDS, Reservations
 from gossip.atomic.turns import Turns
 from gossip.clock import UnixMicros
 from gossip.parsing.address import Address
 from gossip.store.draft import Draft
+from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.membership_view import Roster
@@ -73,10 +76,18 @@ class Reply(NamedTuple):
     entries: Entries
     has_stored: bool = True
     """Whether the participant has accepted all entries that came with the request."""
+    accepts_deltas: bool = False
 
 
 Replies = dict[Address | None, Reply | None]
 """The reply of each participant by its address, which is None for this node. A failed request has the reply None."""
+
+
+class Bases(NamedTuple):
+    """Entries from before a command, and the peers that have them, too, and accept deltas."""
+
+    entries: Mapping[bytes, Entry]
+    peers: Collection[Address]
 
 
 class Ask(NamedTuple):
@@ -91,6 +102,8 @@ class Ask(NamedTuple):
     deadline: float
     shown_time: UnixMicros = 0
     """If not 0, a time that the peers' clocks must have passed before they handle the request."""
+    bases: Bases | None = None
+    """For a commit that may send deltas."""
 
 
 class Sleep(NamedTuple):
@@ -202,6 +215,8 @@ class Coordinator:
         self._repairs: list[bytes] = []
         """The keys of the entries that the next reserve carries: those that differed for the first time, and those that
         came with the latest votes. A peer with older entries would otherwise fill each vote with the same ones."""
+        self._delta_peers: Collection[Address] = ()
+        """The peers that have reserved the keys, and accept deltas."""
         self._cluster_size = 1
         """Number of nodes that counted for a majority when the keys were reserved."""
         self._skipped_peers: Collection[Address] = ()
@@ -211,17 +226,17 @@ class Coordinator:
     def run(self) -> Steps[Commit]:
         """Runs the command, and replicates its writes. Raises WriteRefused or KeysRefused; nothing was written then."""
         try:
-            written = yield from self._reserve_and_run()
+            written, bases = yield from self._reserve_and_run()
         except Exception:
             yield from self._release(self._asked)
             raise
         if written:
-            return (yield from self._commit(written))
+            return (yield from self._commit(written, bases))
         yield from self._release(self._asked)
         return self._outcome(self._grants, is_confirmed=True)
 
-    def _reserve_and_run(self) -> Steps[list[bytes]]:
-        """Returns the keys that the command has written."""
+    def _reserve_and_run(self) -> Steps[tuple[list[bytes], Bases | None]]:
+        """Returns the keys that the command has written, and the bases for deltas, if any."""
         while True:
             self._grants = yield from self._reserve()
             with self._node.isolate(self._keys):
@@ -232,11 +247,16 @@ class Coordinator:
             if execution.result and not self._is_extended and (yield from self._extend(execution.result)):
                 continue
             if not draft.has_writes:
-                return []
+                return [], None
             if self._needs_consent or (yield from self._holds_keys()):
                 with self._node.isolate(self._keys):  # may block, so the checks come after it
                     if not draft.is_outdated and (not self._needs_consent or self._still_has_consent()):
-                        return draft.apply()
+                        bases = self._find_bases(draft)
+                        return draft.apply(), bases
+
+    def _find_bases(self, draft: Draft) -> Bases | None:
+        entries = find_bases(self._node.store, [key for key in draft.written_keys() if key not in self._differing])
+        return Bases(entries, self._delta_peers) if entries and self._delta_peers else None
 
     # Running
 
@@ -318,6 +338,7 @@ class Coordinator:
             if asks_one or len(replies) < len(voters) or not self._merge(answers):
                 continue
             grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.size()
+            self._delta_peers = [peer for peer, reply in replies.items() if peer and reply and reply.accepts_deltas]
             self._skipped_peers = [
                 address
                 for node_id, address in running.items()
@@ -409,7 +430,7 @@ class Coordinator:
         missing or the ballot is too low. Raises EntriesRefused."""
         store, is_complete = self._node.store, True
         repairs: list[bytes] = []
-        for _, vote, entries, _ in answers:
+        for _, vote, entries, *_ in answers:
             if vote.differing:
                 new = [self._keys[index] for index in vote.differing if self._keys[index] not in self._differing]
                 self._differing.update(new)
@@ -438,7 +459,7 @@ class Coordinator:
     def _release_request(self) -> Request:
         return Request(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
 
-    def _commit(self, written: Collection[bytes]) -> Steps[Commit]:
+    def _commit(self, written: Collection[bytes], bases: Bases | None) -> Steps[Commit]:
         """Sends the written keys' entries to all peers, and releases the keys."""
         node, grants, request = self._node, self._grants, self._release_request()
         keys = entry_keys(node.store, self._differing.union(written))
@@ -451,9 +472,9 @@ class Coordinator:
         awaited.update(address for address in self._asked if address and self._node_id_of(address) in grants)
         others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
         while (awaited or others) and node.now() < deadline:
-            replies |= yield Ask(request, keys, awaited, others, deadline, self._shown_time)
+            replies |= yield Ask(request, keys, awaited, others, deadline, self._shown_time, bases)
             # Repeat the commit for nodes that have joined meanwhile: they may have copied the map before this write.
-            awaited, others = {*healthy_peers(node.peers)} - replies.keys(), set()
+            awaited, others, bases = {*healthy_peers(node.peers)} - replies.keys(), set(), None
 
         answers = [reply for reply in replies.values() if reply]
         has_lost_keys = any(reply.node_id in grants and not reply.vote.is_yes for reply in answers)

@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractContextManager
 from zlib import crc32
 
+from gossip.atomic.deltas import Entries, rebuild_commit
 from gossip.atomic.messages import NO, NODE_COUNTS, YES, Request, Step, Vote, decode_request, encode_vote
 from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
@@ -24,8 +25,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.sync.anti_entropy import AntiEntropy
-
-Entries = list[tuple[bytes, Entry]]
+from gossip.sync.wire.messages import DeltaCommit
 
 MAX_ISOLATED_ENTRIES = 1_000
 """The most entries that are merged or compared while this node's clients wait, which takes some milliseconds."""
@@ -66,6 +66,10 @@ class Participant:
             return self._store.merge(entries)
         with self._mutex:
             return self._store.merge(entries)
+
+    def rebuild(self, commit: DeltaCommit) -> Entries | None:
+        """Returns the entries of a commit with deltas, for `merge`; None if the whole commit is needed."""
+        return rebuild_commit(self._store, commit)
 
     def answer(self, node_id: int, encoded: bytes, max_value_bytes: float = math.inf) -> tuple[bytes, Entries]:
         """Returns the encoded vote on a peer's request, and the entries to send with it. Raises MalformedMessage.

@@ -1,10 +1,17 @@
-"""One round trip of a coordinator: encodes its request as pushes, and turns the peers' acks into replies."""
+"""One round trip of a coordinator: encodes its request as pushes, and turns the peers' acks into replies.
 
+Invariant: a peer that gets a commit with deltas either confirms that it has rebuilt the entries, or gets the whole
+commit, too. Its reply is then that to the whole commit.
+"""
+
+import logging
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
-from gossip.atomic.coordinator import Ask, Replies, Reply
+from gossip.atomic.coordinator import Ask, Bases, Replies, Reply
+from gossip.atomic.deltas import shrink_commit
 from gossip.atomic.messages import YES, decode_vote, encode_request
 from gossip.parsing.address import Address
 from gossip.sync import compat
@@ -15,6 +22,8 @@ from gossip.sync.wire.messages import NO_RELAY, Message, PeerFault
 
 Send = Callable[[Address, Sequence[Message], OnAck], None]
 """Sends encoded pushes to a peer, and returns at once. The callback gets the ack of each push, or None on failure."""
+
+log = logging.getLogger("gossipcar.push")
 
 
 class RoundTrip:
@@ -34,25 +43,63 @@ class RoundTrip:
             messages[-1].sender = sender._replace(latest_time=max(sender.latest_time, ask.shown_time))
         for message in messages:
             message.relay_to = NO_RELAY
-        codec.cache_encodings(messages)
+        self._is_encoded = False
+        self._delta_pushes = self._encode_deltas(ask.bases) if ask.bases else {}
+        """The push with deltas, for each awaited peer that gets it in place of the whole commit."""
+        if ask.others or len(self._delta_pushes) < len(ask.awaited):
+            self._encode_whole()  # here, because a slow group's round trip is created on a thread of its own
         self._acks: dict[Address, list[Message | None]] = {address: [] for address in ask.awaited}
-        self.missing_acks = len(self._acks) * len(messages)
-        """Number of pushes to the awaited peers that have been neither acked nor reported as failed."""
+        self._replies: Replies = {}
+
+    def _encode_whole(self) -> list[Message]:
+        if not self._is_encoded:
+            codec.cache_encodings(self._messages)
+            self._is_encoded = True
+        return self._messages
+
+    def _encode_deltas(self, bases: Bases) -> dict[Address, Message]:
+        commit = shrink_commit([item for message in self._messages for item in message.entries], bases.entries)
+        if commit is None:
+            return {}
+        push = replace(self._messages[-1], entries=[], deltas=commit)
+        codec.cache_encodings([push])
+        return {address: push for address in bases.peers if address in self._ask.awaited}
+
+    @property
+    def is_answered(self) -> bool:
+        """Whether each awaited peer has answered or failed."""
+        return len(self._replies) == len(self._acks)
 
     def start(self, send: Send) -> None:
         """Sends the request to the peers."""
         for address in self._ask.others:
             send(address, self._messages, _ignore)
         for address in self._acks:
-            send(address, self._messages, partial(self._on_ack, address))
+            if push := self._delta_pushes.get(address):
+                send(address, [push], partial(self._on_delta_ack, send, address))
+            else:
+                send(address, self._messages, partial(self._on_ack, address))
 
     def replies(self) -> Replies:
         """Returns the reply of each awaited peer that has answered or failed so far."""
-        return {address: self._reply(acks) for address, acks in self._acks.items() if len(acks) == len(self._messages)}
+        return {address: self._replies[address] for address in self._acks if address in self._replies}
 
     def _on_ack(self, address: Address, ack: Message | None) -> None:
-        self._acks[address].append(ack)
-        self.missing_acks -= 1
+        acks = self._acks[address]
+        acks.append(ack)
+        if len(acks) == len(self._messages):
+            self._replies[address] = self._reply(acks)
+
+    def _on_delta_ack(self, send: Send, address: Address, ack: Message | None) -> None:
+        if ack and ack.has_rebuilt:
+            self._replies[address] = self._reply([ack])
+        elif ack:
+            log.debug("peer can't apply a delta, and gets the whole commit", extra={"peer": str(address)})
+            send(address, self._encode_whole(), partial(self._on_ack, address))
+        else:
+            # The peer has failed, so the client doesn't wait for it again. But perhaps only the deltas were refused.
+            self._replies[address] = None
+            send(address, self._encode_whole(), _ignore)
 
     def _reply(self, acks: list[Message | None]) -> Reply | None:
         received = [ack for ack in acks if ack]
@@ -63,7 +110,8 @@ class RoundTrip:
             vote = decode_vote(last.atomic, len(self._ask.request.keys)) if compat.votes(last) else YES
         except PeerFault:
             return None
-        return Reply(last.sender.node_id, vote, last.entries, has_stored=not any(ack.refused for ack in received))
+        has_stored = not any(ack.refused for ack in received)
+        return Reply(last.sender.node_id, vote, last.entries, has_stored, compat.accepts_deltas(last))
 
 
 def _ignore(_: Message | None) -> None:

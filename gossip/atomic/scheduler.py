@@ -64,7 +64,8 @@ class Environment:
     """The threads and links that a scheduler uses, which a simulation replaces."""
 
     send: Send
-    """Is called within `Scheduler.step`. Its callbacks must run on the same thread, and be followed by a step."""
+    """Is called within `Scheduler.step`, or by its own callbacks. Those must run on the same thread, and be followed by
+    a step."""
     wake: Callable[[], object]
     """Makes the scheduler's thread call `Scheduler.step` soon. Thread-safe."""
     start_thread: Callable[[Callable[[], None]], object]
@@ -160,7 +161,7 @@ class Scheduler:
             self._finish_late(self._deleted_locally.popleft())
         for running in [*self._running]:
             round_trip = running.round_trip
-            if round_trip and not round_trip.missing_acks:
+            if round_trip and round_trip.is_answered:
                 self._node.turns.note_round_trip(now - running.sent_at)
                 self._resume(running, round_trip.replies())
             elif now >= running.resume_at or running.has_executed:
@@ -246,7 +247,7 @@ class Scheduler:
         if isinstance(progress, RoundTrip):
             progress.start(self._environment.send)
             running.round_trip, running.sent_at, running.resume_at = progress, self._node.now(), progress.deadline
-            if not progress.missing_acks:
+            if progress.is_answered:
                 self._resume(running, progress.replies())
         elif isinstance(progress, Execute):
             self._execute(running, *progress)

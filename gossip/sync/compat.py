@@ -10,6 +10,7 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | accept a link from each of 64 peers | 0.6 | keeps fewer idle links, and paces signed pushes |
 | say in its acks whether it is copying the map | 0.9 | goes by its other messages, or up to 0.5 waits for it |
 | vote on atomic commands | 0.6 | counts the peer's ack as a yes |
+| rebuild values from deltas | 0.9 | sends it the whole values of each commit |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
 change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained
@@ -66,6 +67,11 @@ def votes(ack: Message) -> bool:
     Any other peer takes the request for a plain push: it stores the entries, and objects to none.
     """
     return bool(ack.atomic)
+
+
+def accepts_deltas(ack: Message) -> bool:
+    """Returns whether a peer has said with its vote that the commit may have deltas. Any other would skip them."""
+    return ack.accepts_deltas
 
 
 def is_copying(ack: Message) -> bool | None:

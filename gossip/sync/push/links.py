@@ -255,7 +255,9 @@ class Links:
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()
-        self._client.metrics.entries_sent.add(len(push.message.entries))
+        self._client.metrics.entries_sent.add(
+            len(push.message.deltas.items if push.message.deltas else push.message.entries)
+        )
         return ack
 
     def _set_legacy(self, link: Link, is_legacy: bool) -> None:

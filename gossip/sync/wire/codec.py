@@ -22,7 +22,11 @@ from gossip.store.entries.entry import Entry, entry_size, new_entry
 from gossip.store.merkle import FANOUT, FIRST_LEAF, SUBTREES
 from gossip.sync.wire.messages import (
     LARGE_MESSAGE_BYTES,
+    MAX_DELTA_ENTRIES,
+    MESSAGE_BUDGET,
     BroadcastRange,
+    DeltaCommit,
+    EntryDelta,
     EvictionWatermark,
     GcWatermark,
     KeyDigest,
@@ -60,7 +64,7 @@ _SECTION = struct.Struct(">BI")
 # requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
-_TAG_HOST, _TAG_ATOMIC, _TAG_STATS, _TAG_PADDING = 12, 13, 14, 255
+_TAG_HOST, _TAG_ATOMIC, _TAG_STATS, _TAG_DELTA_SUPPORT, _TAG_DELTAS, _TAG_PADDING = 12, 13, 14, 15, 16, 255
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -79,6 +83,11 @@ _RANGE = struct.Struct(">QQQ")
 _TWO_TIMES = struct.Struct(">QQ")
 _NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
 _HOST = struct.Struct(">16s")  # IPv6 address
+_DELTAS = struct.Struct(">II")  # bytes of the rebuilt values, number of entries
+_DELTA = struct.Struct(">QQI")  # timestamp and node ID of the base, length of the delta
+
+_DELTA_SUPPORT = [_SECTION.pack(_TAG_DELTA_SUPPORT, 1) + bytes([has_rebuilt]) for has_rebuilt in (False, True)]
+"""The section that follows each vote, by whether it confirms that deltas were rebuilt."""
 
 _ITEM_BYTES = {_TAG_CHILD_HASHES: _CHILD_HASHES.size, _TAG_NEWCOMERS: _NEWCOMER.size}
 """Bytes per record by section tag, for message sections of fixed-size records, whose count follows from the length."""
@@ -130,6 +139,12 @@ def entries_bytes(entries: Iterable[tuple[bytes, Entry]]) -> int:
     return sum(ENTRY_BYTES + entry_size(key, entry) for key, entry in entries)
 
 
+def deltas_bytes(items: Iterable[EntryDelta]) -> int:
+    """Returns the bytes of the section that carries a commit with deltas."""
+    sizes = (_DELTA.size + len(item.delta) + ENTRY_BYTES + entry_size(item.key, item.entry) for item in items)
+    return _DELTAS.size + _COUNT.size + sum(sizes)
+
+
 def cache_encodings(pushes: Iterable[Message]) -> None:
     """Encodes the pushes of one batch once for all peers, up to `LARGE_MESSAGE_BYTES` in total.
 
@@ -170,6 +185,8 @@ def encode_chunks(message: Message) -> list[bytes]:
     chunks = [header]
     if message.atomic:
         chunks += _section(_TAG_ATOMIC, [message.atomic])
+    if message.deltas:
+        chunks += _section(_TAG_DELTAS, _encode_deltas(message.deltas))
     if message.child_hashes:
         hashes = [_CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()]
         chunks += _section(_TAG_CHILD_HASHES, hashes)
@@ -235,9 +252,12 @@ def _relay_section(relay_to: BroadcastRange) -> bytes:
     return _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
 
 
-def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]]) -> bytes:
-    """Returns an encoded ack with the encoded vote on an atomic command, and the entries that go with the vote."""
-    ack += _SECTION.pack(_TAG_ATOMIC, len(vote)) + vote
+def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]], has_rebuilt: bool = False) -> bytes:
+    """Returns an encoded ack with the encoded vote on an atomic command, and the entries that go with the vote.
+
+    The ack also says that this node accepts deltas, and whether it `has_rebuilt` those of the request.
+    """
+    ack += _SECTION.pack(_TAG_ATOMIC, len(vote)) + vote + _DELTA_SUPPORT[has_rebuilt]
     return b"".join((ack, *_section(_TAG_ENTRIES, _encode_entries(entries)))) if entries else ack
 
 
@@ -283,6 +303,17 @@ def _encode_entries(entries: list[tuple[bytes, Entry]]) -> list[bytes]:
     return records + contents
 
 
+def _encode_deltas(commit: DeltaCommit) -> list[bytes]:
+    """Returns the chunks of a deltas section: the head, a record per entry, the deltas, and then the entries."""
+    items = commit.items
+    return [
+        _DELTAS.pack(commit.rebuilt_bytes, len(items)),
+        *(_DELTA.pack(*item.base, len(item.delta)) for item in items),
+        *(item.delta for item in items),
+        *_encode_entries([(item.key, item.entry) for item in items]),
+    ]
+
+
 def decode(data: bytes) -> Message:
     """Returns the message that the bytes encode. Raises MalformedMessage or UnknownVersion."""
     try:
@@ -295,12 +326,19 @@ class Parts(NamedTuple):
     """An encoded message, split so that a push needn't be decoded as a whole."""
 
     metadata: bytes
-    """The message without its atomic and entries sections. It is usually identical in a peer's consecutive pushes."""
+    """The message without its request, entries and deltas. It is usually identical in a peer's consecutive pushes."""
     atomic_request: bytes
     """The content of the atomic section, if the message begins with one."""
     entries_start: int
     entries_stop: int
     """The offsets of the content of the entries section that comes next; equal if there is none."""
+    deltas: bytes = b""
+    """The content of the deltas section, if that comes after the atomic section instead."""
+
+    @property
+    def rebuilt_bytes(self) -> int:
+        """The most bytes that the message's deltas make their receiver rebuild."""
+        return _DELTAS.unpack_from(self.deltas)[0] if len(self.deltas) >= _DELTAS.size else 0
 
 
 def split(data: bytes) -> Parts:
@@ -318,6 +356,8 @@ def split(data: bytes) -> Parts:
     if tag == _TAG_ENTRIES:
         start += _SECTION.size
         stop = start + length
+    elif tag == _TAG_DELTAS and atomic and (end := start + _SECTION.size + length) <= len(data):
+        return Parts(data[:first] + data[end:], atomic, 0, 0, deltas=data[end - length : end])
     return Parts(data if stop == first else data[:first] + data[stop:], atomic, start, stop)
 
 
@@ -329,6 +369,25 @@ def decode_entries(data: bytes, parts: Parts) -> list[tuple[bytes, Entry]]:
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedMessage(f"the message is malformed: {error}") from None
     return entries
+
+
+def decode_deltas(parts: Parts) -> DeltaCommit:
+    """Returns the commit with deltas that `split` has found in a message. Raises MalformedMessage."""
+    data, entries = parts.deltas, list[tuple[bytes, Entry]]()
+    try:
+        rebuilt_bytes, count = _DELTAS.unpack_from(data)
+        if count > MAX_DELTA_ENTRIES or len(data) > MESSAGE_BUDGET:
+            raise MalformedMessage("a commit with deltas has too many entries or bytes")
+        deltas, end = [], _DELTAS.size + count * _DELTA.size
+        for stamp, origin, length in _DELTA.iter_unpack(data[_DELTAS.size : end]):
+            deltas.append(((stamp, origin), data[end : end + length]))
+            end += length
+        _read_entries(data, end, len(data), entries, items=MAX_ITEMS - count - 1)
+    except (struct.error, UnicodeDecodeError) as error:
+        raise MalformedMessage(f"the message is malformed: {error}") from None
+    if len(entries) != count:
+        raise MalformedMessage("a commit with deltas has not as many entries as it states")
+    return DeltaCommit([EntryDelta(*item, *delta) for item, delta in zip(entries, deltas, strict=True)], rebuilt_bytes)
 
 
 def is_cheap_to_answer(data: bytes) -> bool:
@@ -399,6 +458,8 @@ def _decode(data: bytes) -> Message:
             host = _unpack_ip(*_HOST.unpack(data[start:end]))
         elif tag == _TAG_ATOMIC:
             message.atomic = data[start:end]
+        elif tag == _TAG_DELTA_SUPPORT:
+            message.accepts_deltas, message.has_rebuilt = True, data.startswith(b"\1", start, end)
         elif tag == _TAG_RELAY_TO:
             message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
         elif tag == _TAG_ENTRIES:

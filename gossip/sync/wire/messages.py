@@ -10,7 +10,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from gossip.parsing.address import Address
-from gossip.store.entries.entry import Entry
+from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.merge import MergeResult
 from gossip.store.table import StoreLimits
 
@@ -323,6 +323,26 @@ ChildHashes = tuple[int, ...]
 """The fingerprints of the 16 children of a subtree of the Merkle tree, in order."""
 
 
+class EntryDelta(NamedTuple):
+    """An entry of a commit with deltas."""
+
+    key: bytes
+    entry: Entry
+    """The entry; with an empty value if there is a `delta`."""
+    base: WriteId = (0, 0)
+    """The write to whose value the delta applies, without revisions: a TTL change leaves the value as it is."""
+    delta: bytes = b""
+    """The delta that gives the entry's value; empty if the entry is whole."""
+
+
+class DeltaCommit(NamedTuple):
+    """All entries of a commit, some of them as deltas (`gossip.atomic.deltas`)."""
+
+    items: list[EntryDelta]
+    rebuilt_bytes: int
+    """Bytes of the values that the deltas give. A receiver rebuilds no more than this."""
+
+
 @dataclass
 class Message:
     """One request or response of the peer protocol: a step of a sync, a push, a ping or an ack."""
@@ -353,6 +373,12 @@ class Message:
     """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
     atomic: bytes = b""
     """In a push: a request of an atomic command. In its ack: the vote on it. `gossip.atomic.messages` encodes both."""
+    deltas: DeltaCommit | None = None
+    """In a commit: its entries, in place of `entries`. Of a received push, only `codec.decode_deltas` reads them."""
+    accepts_deltas: bool = False
+    """In an ack with a vote: whether the commit may have deltas. False up to release 0.8."""
+    has_rebuilt: bool = False
+    """In the ack of a commit with deltas: whether the sender has rebuilt all entries, and has handled the commit."""
     stats: bytes = b""
     """In the answer to a message that `only_asks_id`: some lines of the sender's `/stats`, for the doctor."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
@@ -433,6 +459,13 @@ Answering a message of this size takes about 0.1 s, so slow nodes answer in time
 SMALL_MESSAGE_BYTES, SMALL_MESSAGE_ENTRIES = 32 * 1024, 200
 """The limits of a small push, which is sent uncompressed, and answered on the peer's event loop. More entries would
 hold that loop for over 3 ms, and they compress well."""
+
+
+MAX_DELTA_ENTRIES = SMALL_MESSAGE_ENTRIES
+"""The most entries of a commit with deltas."""
+
+SMALL_REBUILT_BYTES = 1024 * 1024
+"""The most bytes that the event loop rebuilds from the deltas of a small push, which takes under a millisecond."""
 
 
 def is_small(push: Message) -> bool:
