@@ -17,6 +17,7 @@ TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "network": ["--round-trips=0.3", "--seconds=0.02"],
     "atomic": TINY,
+    "collections": TINY,
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
