@@ -34,7 +34,7 @@ FEW, MANY, MOST = 10, 10_000, 100_000
 MAX_CPU_RATIO, MAX_KILOBYTES = 1.6, 20
 """Targets for a change at `MANY` members: its CPU as a multiple of that at `FEW`, and its traffic."""
 MAX_CPU_RATIO_TO_WHOLE, MAX_KILOBYTES_AT_MOST = 0.45, 500
-"""Targets for a change at `MOST` members: its CPU as a multiple of that of a version without deltas, and its traffic."""
+"""Targets for a change at `MOST` members: its CPU relative to a version without deltas, and its traffic."""
 
 _FILL_BATCH = 10_000
 _SENT_BYTES = re.compile(r"^gossipcar_peer_sent_bytes_total\S* (\S+)$", re.MULTILINE)

@@ -550,6 +550,10 @@ class Store:
         self._maintenance.update_tree()
         return self._table.merkle_tree.fingerprint(ROOT)
 
+    def fingerprint_of(self, key: bytes, entry: Entry) -> int:
+        """Returns the hash of one entry in the Merkle tree."""
+        return self._table.fingerprint_of(key, entry)
+
     def child_hashes(self, subtree: int) -> tuple[int, ...]:
         """Returns the hashes of a Merkle subtree's 16 children. They may lack the changes since the last call of
         `fingerprint`, which brings the tree up to date."""

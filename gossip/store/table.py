@@ -61,7 +61,14 @@ LARGE_VALUE_BYTES = 4096
 """Size from which an entry counts towards `MAX_DIRTY_BYTES`. `MAX_DIRTY_KEYS` alone bounds the smaller entries."""
 
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
-"""Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms."""
+"""Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms.
+
+One value that is rewritten may wait in addition. A large collection would otherwise be hashed at each change, with the
+lock held.
+"""
+
+MIN_REMEMBERED_BYTES = 64 * 1024
+"""Size of a value from which its entry's fingerprint is remembered. Hashing it again would take over 0.1 ms."""
 
 ENTRY_OVERHEAD = 220
 """The most bytes of memory that an entry takes besides its key, value and attributes (`bench/memory.py`).
@@ -235,6 +242,8 @@ class Table:
         self._dirty_bytes = 0
         """Bytes that hashing the dirty keys will read, counting only keys whose old or new entry has at least
         `LARGE_VALUE_BYTES`. Both entries count, because the old one is hashed out of the tree."""
+        self._large_fingerprints: dict[bytes, tuple[Entry, int]] = {}
+        """By key: the entry that the Merkle tree includes and its fingerprint, from `MIN_REMEMBERED_BYTES` on."""
 
     def subscribe(self, listeners: Listeners) -> None:
         """Adds callbacks for changed entries. They run after the callbacks that were added earlier."""
@@ -357,10 +366,12 @@ class Table:
         self.total_bytes += growth
 
         dirty = self._dirty
+        has_too_many_bytes = False
         if new_size >= LARGE_VALUE_BYTES or old_size >= LARGE_VALUE_BYTES:
             self._dirty_bytes += max(0, growth) if key in dirty else old_size + new_size
+            has_too_many_bytes = self._dirty_bytes - 2 * min(old_size, new_size) >= MAX_DIRTY_BYTES
         dirty.setdefault(key, old)
-        if len(dirty) >= MAX_DIRTY_KEYS or self._dirty_bytes >= MAX_DIRTY_BYTES:
+        if len(dirty) >= MAX_DIRTY_KEYS or has_too_many_bytes:
             self.hash_dirty_keys()
         self._notify(key, old, new, growth)
 
@@ -477,9 +488,15 @@ class Table:
                 self.hash_dirty_keys()
                 self.merkle_tree.propagate()
 
+    def fingerprint_of(self, key: bytes, entry: Entry) -> int:
+        """Returns an entry's fingerprint, without hashing a large value of the Merkle tree again. Needs no lock."""
+        known = self._large_fingerprints.get(key)
+        return known[1] if known and known[0] is entry else fingerprint(key, entry)
+
     def hash_dirty_keys(self) -> None:
         """Hashes the changed keys into the leaves of the Merkle tree, and packs their entries."""
         deltas: dict[int, int] = {}
+        large = self._large_fingerprints
         for key, hashed_entry in self._dirty.items():
             index = crc32(key) >> LEAF_SHIFT
             leaf, subtree = self._leaves[index] or {}, FIRST_LEAF + index
@@ -489,13 +506,16 @@ class Table:
                 delta = self.merkle_tree.fingerprint(subtree)
                 if leaf and key not in leaf:
                     [(only_key, stored)] = leaf.items()
-                    delta ^= fingerprint(only_key, _unpack(stored))
+                    delta ^= self.fingerprint_of(only_key, _unpack(stored))
             else:
                 delta = deltas.get(subtree, 0)
                 if hashed_entry is not None:
-                    delta ^= fingerprint(key, hashed_entry)
+                    delta ^= self.fingerprint_of(key, hashed_entry)
+            large.pop(key, None)
             if isinstance(entry := leaf.get(key), Entry):  # true unless the key is gone, as a dirty key is not packed
-                delta ^= fingerprint(key, entry)
+                delta ^= (hashed := fingerprint(key, entry))
+                if entry.value and len(entry.value) >= MIN_REMEMBERED_BYTES:
+                    large[key] = entry, hashed
                 leaf[key] = _pack(entry)
             deltas[subtree] = delta
         self.merkle_tree.toggle(deltas)

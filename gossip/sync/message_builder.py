@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.entries.revisions import may_be_anchor
-from gossip.store.merkle import children, fingerprint, is_leaf
+from gossip.store.merkle import children, is_leaf
 from gossip.store.store import Store
 from gossip.sync.wire.codec import CHILD_HASHES_BYTES, ENTRY_BYTES, KEY_DIGEST_BYTES, KEY_VERSION_BYTES, WANT_BYTES
 from gossip.sync.wire.messages import ChildHashes, KeyDigest, KeyVersion, Message
@@ -84,7 +84,7 @@ class MessageBuilder:
                 self._add_entry(key, mine)
             # This node's and the peer's entries for the key differ but have equal timestamps. Each node needs both
             # entries to break the tie.
-            elif theirs.check != _checksum(key, mine):
+            elif theirs.check != self._checksum(key, mine):
                 self._add_entry(key, mine)
                 self._add_want(key)
         if not digest.partial:
@@ -111,7 +111,7 @@ class MessageBuilder:
         for key, entry in candidates:
             if not self._take_bytes(KEY_VERSION_BYTES + len(key)):
                 break
-            listed[key] = KeyVersion(entry.stamp, _checksum(key, entry))
+            listed[key] = KeyVersion(entry.stamp, self._checksum(key, entry))
         partial = len(listed) < len(items)
         self.message.truncated |= partial
         self.message.key_digests.append(KeyDigest(subtree, listed, partial))
@@ -181,7 +181,6 @@ class MessageBuilder:
         start = self._rng.randrange(len(items)) if items else 0
         return items[start:] + items[:start]
 
-
-def _checksum(key: bytes, entry: Entry) -> int:
-    """Returns the lower 32 bits of an entry's fingerprint, which tell apart entries with equal timestamps."""
-    return fingerprint(key, entry) & 0xFFFF_FFFF
+    def _checksum(self, key: bytes, entry: Entry) -> int:
+        """Returns the lower 32 bits of an entry's fingerprint, which tell apart entries with equal timestamps."""
+        return self._store.fingerprint_of(key, entry) & 0xFFFF_FFFF
