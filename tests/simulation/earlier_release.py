@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
@@ -89,18 +89,28 @@ class NodeOf050:
         return SyncResult()
 
 
+def simulated_node_of(release: Path) -> type:
+    """Returns the class `Node` of a release's own simulator of atomic commands. It runs in today's `World`."""
+    (simulator,) = _import_modules(release, ["tests.support.simulator.atomic"], packages=("gossip", "tests"))
+    return cast(type, simulator.Node)
+
+
 def _import_from(folder: Path, names: tuple[str, ...]) -> list[ModuleType]:
     """Imports modules of the `gossip` package in `folder`, without replacing the current modules of the same names."""
-    current = _take_modules()
+    return _import_modules(folder, [f"gossip.{name}" for name in names], packages=("gossip",))
+
+
+def _import_modules(folder: Path, names: list[str], packages: tuple[str, ...]) -> list[ModuleType]:
+    current = _take_modules(packages)
     sys.path.insert(0, str(folder))
     try:
-        return [importlib.import_module(f"gossip.{name}") for name in names]
+        return [*map(importlib.import_module, names)]
     finally:
         sys.path.remove(str(folder))
-        _take_modules()
+        _take_modules(packages)
         sys.modules.update(current)
 
 
-def _take_modules() -> dict[str, ModuleType]:
-    names = [name for name in sys.modules if name.partition(".")[0] == "gossip"]
+def _take_modules(packages: tuple[str, ...]) -> dict[str, ModuleType]:
+    names = [name for name in sys.modules if name.partition(".")[0] in packages]
     return {name: sys.modules.pop(name) for name in names}

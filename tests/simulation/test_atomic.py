@@ -9,6 +9,7 @@ import pytest
 
 from gossip.atomic import messages
 from gossip.atomic.coordinator import Coordinator
+from gossip.atomic.deltas import MIN_BASE_BYTES
 from gossip.atomic.errors import KeysBusy, NoMajority
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.turns import Turns
@@ -19,6 +20,8 @@ from gossip.store.store import Store
 from tests.support.simulator.atomic import World
 
 LISTS = [b"list-a", b"list-b"]
+PADDING = {LISTS[0]: b" " * MIN_BASE_BYTES}
+"""The initial value of a list, where it is not empty. The commits of this one have deltas."""
 CLIENTS_PER_NODE = 3
 TRAITS = [{}] * 5 + [{"is_slow": True}, {"is_script": True}, {"shows_version": True}]
 
@@ -33,7 +36,7 @@ def no_logs():
 def append(keys, token, draft):
     for key in keys:
         old = draft.get(key)
-        draft.write(key, (old.value if old else b"") + token + b" ", PERSISTENT, None)
+        draft.write(key, (old.value if old else PADDING.get(key, b"")) + token + b" ", PERSISTENT, None)
 
 
 def append_and_fail(draft):

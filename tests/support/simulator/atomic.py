@@ -94,8 +94,9 @@ class World:
     def pick(self):
         return self.rng.choice([*self.nodes.values()])
 
-    def start_node(self):
-        node = Node(self, Address(f"10.0.0.{next(self._hosts)}", PORT))
+    def start_node(self, kind=None):
+        """Starts a `Node`, or one of another class, such as that of an earlier release."""
+        node = (kind or Node)(self, Address(f"10.0.0.{next(self._hosts)}", PORT))
         self.nodes[node.address] = node
         return node
 
@@ -324,5 +325,5 @@ class Node:
             self._wake()
 
         # The delay lets a pause fall between a command's decision and its commit.
-        (message,) = messages
-        self._after(self.world.rng.uniform(0, 0.002), partial(self._send, address, message, on_ack_then_step))
+        for message in messages:
+            self._after(self.world.rng.uniform(0, 0.002), partial(self._send, address, message, on_ack_then_step))
