@@ -1,5 +1,7 @@
 """The expiry queue, and the lazy hashing of changed entries into the Merkle tree."""
 
+from itertools import count
+
 import pytest
 
 from gossip.clock import MICROS
@@ -104,3 +106,22 @@ def test_few_bytes_of_large_values_wait_to_be_hashed(hashed: list[bytes]) -> Non
     for number in range(20):
         store.put(b"%d" % number, b"x" * 1_000_000)
     assert len({*hashed}) >= 16
+
+
+def test_huge_value_is_hashed_once_for_many_changes(hashed: list[bytes]) -> None:
+    store = make_store()
+    neighbour = next(key for key in map(b"%d".__mod__, count()) if merkle.leaf_of(key) == merkle.leaf_of(b"a"))
+    store.put(neighbour, b"v")
+    store.put(b"a", bytes(3 * 2**20))
+    store.fingerprint()
+    hashed.clear()
+    for number in range(5):
+        store.put(b"a", bytes(3 * 2**20 + number))
+        store.put(neighbour, b"v")
+    root = store.fingerprint()
+    checks = [store.fingerprint_of(key, entry) for key, entry in store.items()]
+    assert (hashed.count(b"a"), checks[0] ^ checks[1]) == (1, root)
+    assert checks == [merkle.fingerprint(key, entry) for key, entry in store.items()]
+    store.delete([b"a"])
+    small = merkle.fingerprint(neighbour, store.get_stored(neighbour))
+    assert store.fingerprint() == merkle.fingerprint(b"a", store.get_stored(b"a")) ^ small
