@@ -9,9 +9,13 @@ MAX_ARENAS = 2
 """Number of heaps that all threads share. By default, glibc gives threads up to eight heaps per core, and memory that
 is freed in one heap can't be used in another. Each worker thread would then keep the memory of its largest request."""
 
-MMAP_BYTES = 2 * 2**20
+MMAP_BYTES = 4 * 2**20
 """Size from which a block gets pages of its own, which are returned when it is freed. By default, glibc raises this
-threshold up to 32 MiB, and large values would then leave holes in the heaps that stay resident."""
+threshold up to 32 MiB, and large values would then leave holes in the heaps that stay resident.
+
+New pages make a copy several times as slow, and each change of a collection makes a copy at each node. So the threshold
+is above the practical size of a collection. The price is about 35 MiB of holes in a map full of 2 to 4 MiB values.
+"""
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 """The numbers of the parameters for `mallopt`, from glibc's `malloc.h`."""
