@@ -112,11 +112,11 @@ def test_cache_without_ttls_needs_the_eviction_policy(source, policy, outcome):
 
 def test_lasting_data_a_large_set_a_lost_primary_and_an_unknown_option_are_named(source):
     log_in_users(source[0], 1000)
-    source[0].incr("invoice"), source[0].sadd("online", *range(10_001)), source[0].expire("online", 600)
+    source[0].incr("invoice"), source[0].sadd("online", *range(100_001)), source[0].expire("online", 600)
     source[0].config_set("appendonly", "yes")
     assert source.check() == (4, "unknown whether it fits, because of: TTLs")
     assert "an append-only file: may they be lost?" in source.report
-    assert "warning members: over 10,000 in 1 key; the largest is 'online' with 10,001: each change" in source.report
+    assert "warning members: over 100,000 in 1 key; the largest is 'online' with 100,001: each change" in source.report
     source[0].replicaof("127.0.0.1", *free_ports(1))
     warnings = [
         "these options of the URL are ignored: pool_size",

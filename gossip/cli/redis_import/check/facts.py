@@ -10,8 +10,8 @@ from gossip.store.table import StoreLimits
 LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
 """The most that MAX_VALUE_BYTES can be set to."""
 
-MANY_MEMBERS = 10_000
-"""The practical limit of a hash's fields or a set's members. Each change sends all of them to each pod."""
+MANY_MEMBERS = 100_000
+"""The practical limit of a collection's fields or members. Each change copies all of them in each pod."""
 
 
 @dataclass

@@ -252,7 +252,7 @@ def _check_keys(facts: Facts) -> Iterator[Finding]:
             yield wrong("keys", f"{_examples(group)}: {obstacle.value}; {_REMEDIES.get(obstacle, 'use other names')}")
     if (crowded := facts.crowded).keys:
         largest = f"the largest is {crowded.example} with {crowded.example_bytes:,}"
-        remedy = "each change sends all of them to each pod, so split those that change often"
+        remedy = "each change copies all of them in each pod, so split those that change often"
         yield warning("members", f"over {MANY_MEMBERS:,} in {count(crowded.keys, 'key')}; {largest}: {remedy}")
     if facts.unread:
         yield unknown("keys", facts.unread)
