@@ -51,6 +51,7 @@ ROWS = [
     Row("SETEX of 10 kB", workloads.redis_setex_page),
     Row("SET NX", workloads.redis_set_nx),
     Row("INCR", workloads.redis_incr_many_keys),
+    Row("HSET at 10 fields", workloads.redis_hset_ten_fields),
     Row("HTTP GET", workloads.http_get),
     Row("HTTP GET that accepts JSON", workloads.http_json_get),
     Row("HTTP PUT", workloads.http_put),

@@ -228,6 +228,15 @@ def redis_hset() -> Workload:
     return Workload("redis", requests, integer_reply, is_write=True)
 
 
+def redis_hset_ten_fields() -> Workload:
+    """Returns `HSET` of the ten fields of one hash in turn. Each write changes the value, so it must replicate."""
+    requests = (
+        encode("HSET", "ten-fields", b"field:%d" % field, b"%036d" % next(_serial_numbers))
+        for field in itertools.cycle(range(10))
+    )
+    return Workload("redis", requests, integer_reply, is_write=True)
+
+
 def redis_release_lock() -> Workload:
     """Returns `EVAL` of the usual script that releases a lock: it deletes a key if the key has the given value."""
     script = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
