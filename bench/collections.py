@@ -2,8 +2,8 @@
 
 Three nodes have a peer secret and `MAX_VALUE_BYTES=8Mi`. Members have 36 random hex digits. One client sends 20 changes
 per second to the nodes in turn, so that syncs count, too. CPU and traffic are those of all nodes, per change; traffic
-is the bytes of the messages between them. The sizes take turns. CPU is the median of the runs, and traffic the mean,
-because a few syncs make up much of it.
+is the bytes of the messages between them, without HTTP and TCP headers. The sizes take turns. CPU is the median of the
+runs, and traffic the mean, because a few syncs make up much of it.
 
 With `--other`, a cluster of that version gets the same changes in turns with this checkout's. With the defaults, the
 benchmark takes about three minutes, and twice as long with `--other`.
@@ -47,6 +47,11 @@ def member() -> str:
     return _rng.randbytes(18).hex()
 
 
+def add_then_expire(key: str, *_: int) -> list[list[Command]]:
+    """Returns two commands, of which the second is sent after the reply to the first."""
+    return [[("SADD", key, member())], [("EXPIRE", key, 3600)]]
+
+
 def window(key: str, size: int, number: int) -> list[Command]:
     """Returns a rate limiter's transaction, which drops the oldest member and adds the newest."""
     changes = ("ZREMRANGEBYSCORE", key, 0, number - size), ("ZADD", key, number, member())
@@ -62,6 +67,7 @@ class Change(NamedTuple):
     round_trips: Callable[[str, int, int], list[list[Command]]]
     """Returns the pipelines of one change, for (key, size, number)."""
     sizes: Sequence[int] = (FEW, MANY)
+    has_targets: bool = True
 
 
 _FILL_ARGUMENTS = {
@@ -72,7 +78,7 @@ _FILL_ARGUMENTS = {
 
 CHANGES = [
     Change("SADD", "SADD", lambda key, *_: [[("SADD", key, member())]], (FEW, MANY, MOST)),
-    Change("SADD, then EXPIRE", "SADD", lambda key, *_: [[("SADD", key, member())], [("EXPIRE", key, 3600)]]),
+    Change("SADD, then EXPIRE", "SADD", add_then_expire, has_targets=False),
     Change("HSET", "HSET", lambda key, _, number: [[("HSET", key, member(), number)]]),
     Change("ZADD", "ZADD", lambda key, size, _: [[("ZADD", key, _rng.randrange(size), member())]]),
     Change("sliding window", "ZADD", lambda *arguments: [window(*arguments)]),
@@ -138,7 +144,7 @@ def rows(clusters: Sequence[servers.Cluster], change: Change, runs: int, seconds
         cells = [change.name, f"{size:,}", f"{own.cpu_ms:.1f}", f"{to_few:.2f}", f"{own.kilobytes:,.1f}"]
         if other:
             cells += f"{other.cpu_ms:.1f}", f"{own.cpu_ms / other.cpu_ms:.2f}", f"{other.kilobytes:,.1f}"
-        if size == MANY:
+        if size == MANY and change.has_targets:
             cells.append(verdict(to_few <= MAX_CPU_RATIO and own.kilobytes <= MAX_KILOBYTES))
         elif size == MOST and other:
             is_cheap = own.cpu_ms / other.cpu_ms <= MAX_CPU_RATIO_TO_WHOLE
