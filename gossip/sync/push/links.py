@@ -255,9 +255,8 @@ class Links:
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()
-        self._client.metrics.entries_sent.add(
-            len(push.message.deltas.items if push.message.deltas else push.message.entries)
-        )
+        deltas = push.message.deltas
+        self._client.metrics.entries_sent.add(len(deltas.items if deltas else push.message.entries))
         return ack
 
     def _set_legacy(self, link: Link, is_legacy: bool) -> None:

@@ -221,8 +221,10 @@ class Link:
     def _start_ack_timer(self, now: float) -> None:
         oldest = self.unacked[0]
         seconds = oldest.timeout + SECONDS_PER_ENTRY * len(oldest.message.entries) + self._network_seconds
-        if oldest.size > LARGE_MESSAGE_BYTES:
-            seconds += SECONDS_PER_BYTE * oldest.size
+        # A throttled peer gets as long for rebuilding values as for receiving them.
+        size = oldest.size + (oldest.message.deltas.rebuilt_bytes if oldest.message.deltas else 0)
+        if size > LARGE_MESSAGE_BYTES:
+            seconds += SECONDS_PER_BYTE * size
         self.waiting_since, self.ack_deadline = now, now + seconds
 
     def _encode_next(self, now: float) -> None:
