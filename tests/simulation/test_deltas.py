@@ -253,6 +253,8 @@ def churn(seed, earlier_node):
             value = (old.value if old else LARGE)[:at] + token + b" " + (old.value if old else LARGE)[at:]
             draft.write(key, value, PERSISTENT if key == b"kept" else EVICTABLE, None)
             written.add((key, value))
+            if key != b"kept" and rng.random() < 0.15:  # between the votes and the commit
+                world.later(0, partial(write, world.pick(), key))
 
     def change_ttl(key, draft):
         expiry = NOON + rng.randrange(10**10, 10**11)
