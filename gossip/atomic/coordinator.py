@@ -103,7 +103,7 @@ class Ask(NamedTuple):
     shown_time: UnixMicros = 0
     """If not 0, a time that the peers' clocks must have passed before they handle the request."""
     bases: Bases | None = None
-    """For a commit that may send deltas."""
+    """The bases for a commit's deltas; None sends whole values."""
 
 
 class Sleep(NamedTuple):

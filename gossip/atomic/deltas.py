@@ -7,9 +7,10 @@ Invariants:
 - Same entries: a participant rebuilds exactly the entries of the whole commit, and merges them as usual.
 - All or none: a commit with deltas is one push. If one delta can't be applied, the participant stores none of the
   entries, and keeps the reservation. The coordinator then sends the whole commit (`round_trip.py`).
-- Bounded: the values that one commit rebuilds have no more bytes together than one value from a peer may have.
+- Bounded: a participant rebuilds no more bytes for one commit than one value from a peer may have.
 """
 
+import logging
 from collections.abc import Iterable, Mapping, Sequence
 
 from gossip.store.entries.entry import Entry, write_of
@@ -20,6 +21,8 @@ from gossip.sync.wire.messages import MAX_DELTA_ENTRIES, MESSAGE_BUDGET, DeltaCo
 
 MIN_BASE_BYTES = 8 * 1024
 """A shorter value is sent whole, which takes no more CPU than a delta."""
+
+log = logging.getLogger("gossipcar.push")
 
 Entries = list[tuple[bytes, Entry]]
 
@@ -55,7 +58,8 @@ def rebuild_commit(store: Store, commit: DeltaCommit) -> Entries | None:
         return None
     try:
         return _rebuild(store, commit.items, commit.rebuilt_bytes)
-    except BadDelta:
+    except BadDelta as error:
+        log.debug("delta refused, so the whole commit is needed", extra={"error": str(error)})
         return None
 
 

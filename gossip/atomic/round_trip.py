@@ -1,10 +1,9 @@
 """One round trip of a coordinator: encodes its request as pushes, and turns the peers' acks into replies.
 
 Invariant: a peer that gets a commit with deltas either confirms that it has rebuilt the entries, or gets the whole
-commit, too. Its reply is then that to the whole commit.
+commit, too. The ack of the whole commit then counts as the peer's reply, unless the first push has failed.
 """
 
-import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -22,8 +21,6 @@ from gossip.sync.wire.messages import NO_RELAY, Message, PeerFault
 
 Send = Callable[[Address, Sequence[Message], OnAck], None]
 """Sends encoded pushes to a peer, and returns at once. The callback gets the ack of each push, or None on failure."""
-
-log = logging.getLogger("gossipcar.push")
 
 
 class RoundTrip:
@@ -94,10 +91,10 @@ class RoundTrip:
         if ack and ack.has_rebuilt:
             self._replies[address] = self._reply([ack])
         elif ack:
-            log.debug("peer can't apply a delta, and gets the whole commit", extra={"peer": str(address)})
             send(address, self._encode_whole(), partial(self._on_ack, address))
         else:
-            # The peer has failed, so the client doesn't wait for it again. But perhaps only the deltas were refused.
+            # The client doesn't wait for a failed peer again. Send the whole commit anyway, in case the peer has
+            # rejected only the deltas.
             self._replies[address] = None
             send(address, self._encode_whole(), _ignore)
 

@@ -64,8 +64,8 @@ class Environment:
     """The threads and links that a scheduler uses, which a simulation replaces."""
 
     send: Send
-    """Is called within `Scheduler.step`, or by its own callbacks. Those must run on the same thread, and be followed by
-    a step."""
+    """Sends pushes. Called from `Scheduler.step` or an ack callback. Ack callbacks must run on the scheduler's thread,
+    and be followed by a step."""
     wake: Callable[[], object]
     """Makes the scheduler's thread call `Scheduler.step` soon. Thread-safe."""
     start_thread: Callable[[Callable[[], None]], object]

@@ -2,8 +2,9 @@
 
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 
 MAX_ARENAS = 2
 """Number of heaps that all threads share. By default, glibc gives threads up to eight heaps per core, and memory that
@@ -13,8 +14,8 @@ MMAP_BYTES = 4 * 2**20
 """Size from which a block gets pages of its own, which are returned when it is freed. By default, glibc raises this
 threshold up to 32 MiB, and large values would then leave holes in the heaps that stay resident.
 
-New pages make a copy several times as slow, and each change of a collection makes a copy at each node. So the threshold
-is above the practical size of a collection. The price is about 35 MiB of holes in a map full of 2 to 4 MiB values.
+New pages make a copy several times as slow, and each change of a collection makes a copy at each node. So this is also
+the practical limit of a collection. The price is about 35 MiB of holes in a map full of 2 to 4 MiB values.
 """
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -66,7 +67,16 @@ def release_free_memory() -> None:
 
 
 def _call_libc(function: str, *args: int) -> None:
-    with suppress(ImportError, OSError, TypeError, AttributeError):  # no ctypes, or a C library without this function
+    if call := _find_in_libc(function):
+        call(*args)
+
+
+@cache
+def _find_in_libc(function: str) -> Callable[..., object] | None:
+    """Returns a function of the C library; None without ctypes, or if the library lacks it."""
+    with suppress(ImportError, OSError, TypeError, AttributeError):
         import ctypes
 
-        getattr(ctypes.CDLL(None), function)(*map(ctypes.c_ssize_t, args))
+        call = getattr(ctypes.CDLL(None), function)
+        return lambda *args: call(*map(ctypes.c_ssize_t, args))
+    return None

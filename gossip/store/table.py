@@ -63,8 +63,8 @@ LARGE_VALUE_BYTES = 4096
 MAX_DIRTY_BYTES = 4 * 1024 * 1024
 """Bytes of large entries that may wait to be hashed into the Merkle tree. Hashing them takes 10 ms.
 
-One value that is rewritten may wait in addition. A large collection would otherwise be hashed at each change, with the
-lock held.
+A value that is rewritten doesn't count at its own write. A large collection would otherwise be hashed at each change,
+with the lock held. Writes to other keys can still cause its hashing.
 """
 
 MIN_REMEMBERED_BYTES = 64 * 1024
@@ -240,10 +240,10 @@ class Table:
         self._dirty: dict[bytes, Entry | None] = {}
         """The dirty keys, each with the old entry that the Merkle tree still includes."""
         self._dirty_bytes = 0
-        """Bytes that hashing the dirty keys will read, counting only keys whose old or new entry has at least
+        """The most bytes that hashing the dirty keys reads, counting only keys whose old or new entry has at least
         `LARGE_VALUE_BYTES`. Both entries count, because the old one is hashed out of the tree."""
         self._large_fingerprints: dict[bytes, tuple[Entry, int]] = {}
-        """By key: the entry that the Merkle tree includes and its fingerprint, from `MIN_REMEMBERED_BYTES` on."""
+        """The hashed entry and its fingerprint by key, for values of at least `MIN_REMEMBERED_BYTES`."""
 
     def subscribe(self, listeners: Listeners) -> None:
         """Adds callbacks for changed entries. They run after the callbacks that were added earlier."""
@@ -491,6 +491,7 @@ class Table:
     def fingerprint_of(self, key: bytes, entry: Entry) -> int:
         """Returns an entry's fingerprint, without hashing a large value of the Merkle tree again. Needs no lock."""
         known = self._large_fingerprints.get(key)
+        # A large entry is never packed, so it keeps its identity, and `==` would compare its value.
         return known[1] if known and known[0] is entry else fingerprint(key, entry)
 
     def hash_dirty_keys(self) -> None:

@@ -70,7 +70,7 @@ def votes(ack: Message) -> bool:
 
 
 def accepts_deltas(ack: Message) -> bool:
-    """Returns whether a peer has said with its vote that the commit may have deltas. Any other would skip them."""
+    """Returns whether a peer's vote announces support for deltas. A peer without it would skip their section."""
     return ack.accepts_deltas
 
 

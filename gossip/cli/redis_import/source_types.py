@@ -45,13 +45,13 @@ class SourceType(NamedTuple):
 
     value_type: ValueType
     length_command: str
-    """Returns a string's bytes, or a collection's number of fields."""
+    """The Redis command that returns a string's length, or a collection's number of fields."""
     read_command: str
-    """Returns the whole value."""
+    """The Redis command that returns the whole value."""
     read_options: tuple[str, ...] = ()
     """The arguments of `read_command` after the key."""
     page_command: str = ""
-    """Returns a cursor and a page; empty for a string."""
+    """The Redis command that returns a cursor and a page; empty for a string."""
     encode_page: Callable[[Sequence[bytes]], Fields] = _pairs
     """Encodes the strings of a page."""
     join_pages: Callable[[Sequence[Fields]], Fields] = _join_in_order

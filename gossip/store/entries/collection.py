@@ -317,7 +317,7 @@ class Fields:
             return self.concatenate(self._updated_batches({**fields}))
         result = self
         for field, value in fields.items():
-            result = result._splice(field, encode_field(field, value))
+            result = result._with_field(field, value)
         return result
 
     def _updated_batches(self, new: dict[bytes, bytes]) -> Iterator["Fields"]:
@@ -334,19 +334,19 @@ class Fields:
         """Returns the collection without these fields. Missing fields are ignored."""
         if len(fields) > MAX_SEARCHES:
             return self.select(bytes(map({*fields}.__contains__, self.names())).translate(_INVERT))
-        result = self
-        for field in fields:
-            result = result._splice(field, b"")
-        return result
+        removed = sorted({found for found in map(self._locate, fields) if found})
+        encoded, kept, start = memoryview(self.encoded), [], FIRST_OFFSET  # slices of a view are no copies
+        for field_start, _, field_end in removed:
+            kept.append(encoded[start:field_start])
+            start = field_end
+        return self.from_parts(len(self) - len(removed), *kept, encoded[start:]) if removed else self
 
-    def _splice(self, field: bytes, replacement: bytes) -> "Fields":
-        """Replaces a field and its value by encoded bytes, which are appended if the field is missing."""
-        encoded, found = memoryview(self.encoded), self._locate(field)  # slices of a view are no copies
-        if not (found or replacement):
-            return self
+    def _with_field(self, field: bytes, value: bytes) -> "Fields":
+        """Replaces a field's value, or appends the field if it is missing."""
+        encoded, found = memoryview(self.encoded), self._locate(field)
         start, _, end = found or (len(encoded),) * 3
-        count = len(self) + bool(replacement) - bool(found)
-        return self.from_parts(count, encoded[FIRST_OFFSET:start], replacement, encoded[end:])
+        parts = encoded[FIRST_OFFSET:start], encode_field(field, value), encoded[end:]
+        return self.from_parts(len(self) + (not found), *parts)
 
     def _locate(self, field: bytes) -> tuple[int, int, int] | None:
         """Returns the offsets (field's start, value's start, value's end); None if the field is missing."""

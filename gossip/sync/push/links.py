@@ -255,8 +255,7 @@ class Links:
         if ack.sender.leaving:
             return None
         self._client.metrics.pushes_sent.add()
-        deltas = push.message.deltas
-        self._client.metrics.entries_sent.add(len(deltas.items if deltas else push.message.entries))
+        self._client.metrics.entries_sent.add(push.message.entry_count)
         return ack
 
     def _set_legacy(self, link: Link, is_legacy: bool) -> None:

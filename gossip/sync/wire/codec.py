@@ -386,7 +386,7 @@ def decode_deltas(parts: Parts) -> DeltaCommit:
     except (struct.error, UnicodeDecodeError) as error:
         raise MalformedMessage(f"the message is malformed: {error}") from None
     if len(entries) != count:
-        raise MalformedMessage("a commit with deltas has not as many entries as it states")
+        raise MalformedMessage("a commit with deltas has a wrong entry count")
     return DeltaCommit([EntryDelta(*item, *delta) for item, delta in zip(entries, deltas, strict=True)], rebuilt_bytes)
 
 

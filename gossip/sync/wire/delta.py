@@ -80,11 +80,11 @@ def apply_delta(base: bytes, delta: bytes, max_bytes: int) -> bytes:
     except struct.error:
         raise BadDelta("it is cut off") from None
     if length > max_bytes or length != sum(map(len, chunks)):
-        raise BadDelta("its result is too long, or has not the stated length")
+        raise BadDelta("its result is too long, or has the wrong length")
     is_unchanged = len(chunks) == 2 and len(chunks[1]) == length == len(base)  # as after a TTL change; saves a copy
     value = base if is_unchanged else b"".join(chunks)
     if not is_result(value, delta):
-        raise BadDelta("its result has not the stated checksum")
+        raise BadDelta("its result has the wrong checksum")
     return value
 
 
@@ -169,7 +169,8 @@ class _Comparison:
         Looks up to `distance` bytes around the same place.
         """
         needle, expected = self._value[part.start + at : part.start + at + length], part.base_start + at
-        if self._base.startswith(needle, expected, part.base_end):  # in a run of equal bytes, `find` would slip
+        # In a run of equal bytes, `find` would match too early.
+        if self._base.startswith(needle, expected, part.base_end):
             return expected
         first, last = max(part.base_start, expected - distance), min(part.base_end, expected + distance + length)
         if not 0 < last - first <= self._search_bytes_left:

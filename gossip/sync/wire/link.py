@@ -220,7 +220,7 @@ class Link:
 
     def _start_ack_timer(self, now: float) -> None:
         oldest = self.unacked[0]
-        seconds = oldest.timeout + SECONDS_PER_ENTRY * len(oldest.message.entries) + self._network_seconds
+        seconds = oldest.timeout + SECONDS_PER_ENTRY * oldest.message.entry_count + self._network_seconds
         # A throttled peer gets as long for rebuilding values as for receiving them.
         size = oldest.size + (oldest.message.deltas.rebuilt_bytes if oldest.message.deltas else 0)
         if size > LARGE_MESSAGE_BYTES:

@@ -374,7 +374,7 @@ class Message:
     atomic: bytes = b""
     """In a push: a request of an atomic command. In its ack: the vote on it. `gossip.atomic.messages` encodes both."""
     deltas: DeltaCommit | None = None
-    """In a commit: its entries, in place of `entries`. Of a received push, only `codec.decode_deltas` reads them."""
+    """In a commit: its entries, in place of `entries`. `codec.decode` leaves this None; use `codec.decode_deltas`."""
     accepts_deltas: bool = False
     """In an ack with a vote: whether the commit may have deltas. False up to release 0.8."""
     has_rebuilt: bool = False
@@ -386,6 +386,11 @@ class Message:
     `gossip.sync.wire.codec.cache_encodings`."""
     compressed: bytes | None = field(default=None, compare=False, repr=False)
     """The compressed form of `encoded`, cached for further peers. Empty if compression doesn't pay; None if untried."""
+
+    @property
+    def entry_count(self) -> int:
+        """Number of entries that the receiver will merge, whether they travel whole or as deltas."""
+        return len(self.deltas.items if self.deltas else self.entries)
 
     @property
     def is_empty(self) -> bool:

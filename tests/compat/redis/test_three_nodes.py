@@ -232,7 +232,7 @@ def test_node_that_was_paused_does_not_serve_a_deleted_session(own_nodes: list[R
     "call",
     [
         "lPush('l', 1)",
-        "zPopMin('z')",
+        "zUnionStore('all', ['z'])",
         "xAdd('x', '*', ['field' => 1])",
         "setBit('b', 0, true)",
         """eval('return redis.call("ZPOPMIN", KEYS[1])', ['z'], 1)""",

@@ -530,5 +530,5 @@ tests:
           - exp_labels: {severity: warning, job: shop, outcome: busy}
             exp_annotations:
               summary: Atomic commands of shop keep failing with the outcome busy
-              description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
+              description: Clients get errors for locks, conditional writes, collections, transactions or scripts.
               runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing

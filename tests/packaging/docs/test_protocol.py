@@ -10,6 +10,7 @@ from gossip.store.merkle import fingerprint, leaf_of
 from gossip.store.store import Store
 from gossip.sync.push.broadcast import ring_positions
 from gossip.sync.wire import codec
+from gossip.sync.wire.delta import apply_delta
 from gossip.sync.wire.messages import Message
 from tests.packaging.docs.markdown import DOCS
 from tests.support.fakes import WholeExchanges, make_anti_entropy
@@ -26,7 +27,8 @@ def node(node_id: int) -> tuple[Store, WholeExchanges]:
 
 def example_bytes() -> list[bytes]:
     """The blocks of annotated hexadecimal bytes."""
-    blocks = re.findall(r"```text\n((?: *(?:[0-9a-f]{2} )+ .*\n)+)```", PAGE)
+    before_deltas = PAGE.partition("### Deltas")[0]
+    blocks = re.findall(r"```text\n((?: *(?:[0-9a-f]{2} )+ .*\n)+)```", before_deltas)
     return [bytes.fromhex("".join(line.strip().partition("  ")[0] for line in block.splitlines())) for block in blocks]
 
 
@@ -45,6 +47,12 @@ def test_example_messages_are_what_nodes_send() -> None:
     header_bytes, windows_bytes = 49 + len("gossipcar"), 63
     assert example_bytes() == [opening, *(message[header_bytes:-windows_bytes] for message in (want, entry))]
     assert (len(opening), len(end)) == (157, header_bytes + windows_bytes)
+
+
+def test_example_delta_is_right() -> None:
+    lines = PAGE.partition("### Deltas")[2].split("```")[1].splitlines()[1:]
+    delta = bytes.fromhex("".join(re.match(r"(?:[0-9a-f]{2} {1,2})+", line)[0] for line in lines))
+    assert apply_delta(b"Hello ", delta, 100) == b"hello world"
 
 
 def test_example_hashes_are_right() -> None:

@@ -214,7 +214,7 @@ def _check_notifications(facts: Facts) -> Iterator[Finding]:
 
 
 def _check_sorted_sets(facts: Facts) -> Iterator[Finding]:
-    """Warns of a queue that only polls a sorted set. A node runs its commands, which are those of a rate limit."""
+    """Warns of a queue that only polls a sorted set. Its commands are a rate limiter's, so this is no verdict."""
     if "zadd" in (facts.calls or ()) or any(value_type is SORTED_SET for value_type, _ in facts.stored):
         risk = "if one is a queue, as with arq, its jobs can be lost when pods fail or stop"
         yield warning("queues", f"clients use sorted sets; {risk}: keep a queue on Redis")

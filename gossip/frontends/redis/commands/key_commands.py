@@ -142,7 +142,7 @@ def _random_fields(row: CommandSpec) -> CommandSpec:
 
 
 def _range(syntax: RangeSyntax) -> CommandSpec:
-    """Returns the row of ZRANGE or a variant, whose work grows with its range rather than with the sorted set."""
+    """Returns the row of ZRANGE or a variant, which decodes only the members of its range."""
 
     def is_slow(database: Database, args: Args) -> bool:
         if not collection.is_large(database, args[:1]):

@@ -21,7 +21,7 @@ from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.errors import WriteRefused
 
 _MAX_CHECKED_BYTES = 4096
-"""A write looks for damage in all of a sorted set of up to this size, which takes a few percent of the write's CPU."""
+"""The largest sorted set that each write validates in full, which takes a few percent of the write's CPU."""
 
 # Reading
 

@@ -169,7 +169,8 @@ def test_malformed_message_is_refused_with_a_reason(data: bytes, reason: str) ->
 def test_decoding_leaves_no_reference_cycles() -> None:
     """Cycles would keep megabytes until the garbage collector runs, which is seldom."""
     malformed, _ = MALFORMED["too many wants"]
-    gc.collect()
+    while gc.collect():  # the finalizers of earlier tests' garbage make more of it
+        pass
     codec.decode(HEADER + section(WANTS, b"\0\1a" * 100))
     with pytest.raises(codec.MalformedMessage):
         codec.decode(malformed)

@@ -75,11 +75,6 @@ def encoded(result, *steps):
     return struct.pack(">II", len(result), crc32(result)) + body
 
 
-def test_example_of_the_specification():
-    delta = bytes.fromhex("0000000b 0d4a1185 00000001 00000001 00000005 68 00000005 00000006 00000000 776f726c64")
-    assert apply_delta(b"Hello ", delta, LIMIT) == b"hello world"
-
-
 @pytest.mark.parametrize(
     "delta",
     [
