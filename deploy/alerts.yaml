@@ -206,5 +206,5 @@ groups:
           summary: >-
             Atomic commands of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
             keep failing with the outcome {{ $labels.outcome }}
-          description: Clients get errors for locks, conditional writes, hashes, sets, transactions or scripts.
+          description: Clients get errors for locks, conditional writes, collections, transactions or scripts.
           runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing
