@@ -77,7 +77,7 @@ LIMITS = {
             "a command",
             f"{MAX_ARGS:,} arguments and {_size(Limits().large_bytes)}, with {ARG_OVERHEAD_BYTES} bytes added per "
             "argument; 16 KiB before `AUTH`",
-            _OVER,
+            f"{_OVER}; too many arguments get `ERR Protocol error`, and close the connection",
         ),
         (
             "a transaction",

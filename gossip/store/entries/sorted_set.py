@@ -8,7 +8,7 @@ Invariants:
 - In order: by score, and by the members' bytes among equal scores. So a bisection over the encoded bytes finds a score,
   and a range of scores or ranks is one slice.
 - No index: a change moves no byte but those of its members, and a sliding window changes only the two ends.
-- Damage raises DamagedCollection where an operation meets it. Only `Range.check` examines each member.
+- Damage raises DamagedCollection where an operation meets it. Only a `check` examines each member.
 """
 
 import heapq
@@ -50,6 +50,10 @@ class Bound(NamedTuple):
 def encode_score(score: float) -> bytes:
     """Returns a score with 17 significant digits, without trailing zeros: `3`, `0.10000000000000001`, `-inf`."""
     return b"%.17g" % score
+
+
+def _stored_form(score: float) -> bytes:
+    return encode_score(score or 0.0)  # Redis stores -0 as 0
 
 
 def decode_score(text: bytes) -> float:
@@ -163,9 +167,13 @@ class SortedSet:
         self._fields = fields
 
     def check(self) -> None:
-        """Raises DamagedCollection unless each member occurs once, has a valid score, and is in its place."""
+        """Raises DamagedCollection unless each member occurs once, has a score in its stored form, and is in place."""
         self._fields.check()
         self.all().check()
+        for span in self._fields.spans():
+            texts = self._fields.strings(span)[1::2]
+            if [*map(_stored_form, decode_scores(texts))] != texts:
+                raise DamagedCollection
 
     def scores(self, members: Iterable[bytes]) -> dict[bytes, float | None]:
         """Returns the score of each member, with None for each missing member."""
@@ -210,7 +218,7 @@ class SortedSet:
                 next_key = self._key_at(offset)
                 yield encoded[start:offset]
             score, member = key
-            yield encode_field(member, encode_score(score or 0.0))  # Redis stores -0 as 0
+            yield encode_field(member, _stored_form(score))
         yield encoded[offset:]
 
     # Searching. `precedes` is true of each member up to some rank, and the result is the offset of the next member.

@@ -76,6 +76,11 @@ def test_wrong_order_and_wrong_scores_are_damage(fields):
     assert (SORTED_SET.is_intact(encoded), SORTED_SET.to_json(encoded)) == (False, None)
 
 
+@pytest.mark.parametrize("score", [b"1.50", b"+1", b".5", b"1e999", b"-0"])
+def test_score_in_another_spelling_is_damage(score):
+    assert not SORTED_SET.is_intact(Fields.of({b"a": score}).encoded)
+
+
 def test_repeated_member_is_damage():
     assert not SORTED_SET.is_intact(Fields.concatenate([sorted_set({b"a": 1}), sorted_set({b"a": 2})]).encoded)
 
