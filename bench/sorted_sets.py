@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from statistics import median
 
 from bench import servers, workloads
 from bench.common import print_cells, print_table_head, print_target_head, print_target_row, verdict
@@ -26,7 +27,7 @@ FIRST_SCORE = 1_800_000_000_000
 """A Unix time in milliseconds, as rate limiters have for scores."""
 MAX_WRITE_RATIO, MAX_READ_RATIO, MAX_DELAY_MS = 1.2, 3, 100
 MEMORY_NOISE = 1.1
-"""The peaks of equal work differ by up to this factor."""
+"""The peaks of equal work differ by one copy of the value, depending on when a sync comes: up to this factor."""
 
 Command = Sequence[bytes | str | int]
 Members = Sequence[tuple[str, int]]
@@ -117,8 +118,11 @@ def memory_and_delay(setup: Iterable[Command], command: Command) -> tuple[float,
         return max(map(peak_memory, cluster.pids)) / MIB, longest * 1e3
 
 
-def measure_large() -> None:
-    """Prints the peak memory of each kind of command on a large sorted set, and its delay of other clients."""
+def measure_large(runs: int) -> None:
+    """Prints the peak memory of each kind of command on a large sorted set, and its delay of other clients.
+
+    Memory is the median of the runs, and the delay is the longest in any run.
+    """
     members, others = random_members(LARGE, 3), random_members(LARGE // 4, 4)
     names = [member for member, _ in members]
     moved = [(member, 2 * FIRST_SCORE + 10**9 - score) for member, score in members]
@@ -139,13 +143,15 @@ def measure_large() -> None:
     columns = "peak memory, MiB", "with a hash", "", "longest `GET`, ms", "with a hash", ""
     print_table_head([f"command on {LARGE:,} members"], columns)
     for label, (on_sorted_set, on_hash) in pairs.items():
-        memory, delay = memory_and_delay((zadd("k", batch) for batch in batches), on_sorted_set)
-        hash_memory, hash_delay = memory_and_delay((hset("k", batch) for batch in batches), on_hash)
+        results = [memory_and_delay((zadd("k", batch) for batch in batches), on_sorted_set) for _ in range(runs)]
+        hash_results = [memory_and_delay((hset("k", batch) for batch in batches), on_hash) for _ in range(runs)]
+        memory, hash_memory = (median(peak for peak, _ in each) for each in (results, hash_results))
+        delay, hash_delay = (max(longest for _, longest in each) for each in (results, hash_results))
         memory_cells = f"{memory:.0f}", f"{hash_memory:.0f}", verdict(memory <= MEMORY_NOISE * hash_memory)
         print_cells(label, *memory_cells, f"{delay:.0f}", f"{hash_delay:.0f}", verdict(delay <= MAX_DELAY_MS))
 
 
 def measure_sorted_sets(runs: int, seconds: float) -> None:
-    """Prints both tables. The second one has a single run of each command."""
+    """Prints both tables. Each run of the second starts new nodes for each command, and takes about a minute."""
     measure_cpu(runs, seconds)
-    measure_large()
+    measure_large(runs)

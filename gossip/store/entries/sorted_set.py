@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from gossip.store.entries.collection import (
     FIRST_OFFSET,
+    MAX_SEARCHES,
     SPAN_BYTES,
     DamagedCollection,
     Fields,
@@ -206,7 +207,9 @@ class SortedSet:
     def updated(self, scores: Mapping[bytes, float], existing: Collection[bytes] = ()) -> Fields:
         """Returns the sorted set with these members and scores. `existing` are those of them that it has already."""
         others = self._fields.without(existing)
-        return Fields.from_stream(len(others) + len(scores), SortedSet(others)._merge(_in_order(scores)))
+        count, parts = len(others) + len(scores), SortedSet(others)._merge(_in_order(scores))
+        # A few parts are joined with one allocation. Many would take more memory than the growing buffer of a stream.
+        return Fields.from_parts(count, *parts) if len(scores) <= MAX_SEARCHES else Fields.from_stream(count, parts)
 
     def _merge(self, new_keys: Iterable[SortKey]) -> Iterator[bytes | memoryview]:
         """Yields the encoded members, with the new ones between them. `new_keys` must be in order."""

@@ -21,7 +21,7 @@ from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.errors import WriteRefused
 
 _MAX_CHECKED_BYTES = 4096
-"""The largest sorted set that each write validates in full, which takes a few percent of the write's CPU."""
+"""The largest sorted set whose scores and order each write validates, which takes a few percent of its CPU."""
 
 # Reading
 
@@ -93,7 +93,7 @@ def zscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Re
 def _edit(database: Database, name: bytes) -> Edit:
     edit = Edit(database, name, SORTED_SET)
     if len(edit.old.encoded) <= _MAX_CHECKED_BYTES:
-        SortedSet(edit.old).check()
+        SortedSet(edit.old).all().check()
     return edit
 
 
