@@ -21,6 +21,7 @@ import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain, compress, islice, repeat
 
+from gossip.container.allocator import join_next_version
 from gossip.store.errors import WriteRefused
 
 
@@ -85,7 +86,7 @@ class Fields:
         """Returns the collection of `count` encoded fields, which the parts have together. Raises DamagedCollection."""
         if count < 0:
             raise DamagedCollection
-        return cls(b"".join((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
+        return cls(join_next_version((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
     @classmethod
     def from_stream(cls, count: int, parts: Iterable[bytes | memoryview]) -> "Fields":

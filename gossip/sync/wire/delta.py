@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 from zlib import crc32
 
+from gossip.container.allocator import join_next_version
+
 MAX_SPLITS, _BYTES_PER_SPLIT = 1_024, 1_024
 """A comparison splits the values at most this often, and once per this many bytes. A split takes about 20 µs, and each
 changed place needs one or two."""
@@ -82,7 +84,7 @@ def apply_delta(base: bytes, delta: bytes, max_bytes: int) -> bytes:
     if length > max_bytes or length != sum(map(len, chunks)):
         raise BadDelta("its result is too long, or has the wrong length")
     is_unchanged = len(chunks) == 2 and len(chunks[1]) == length == len(base)  # as after a TTL change; saves a copy
-    value = base if is_unchanged else b"".join(chunks)
+    value = base if is_unchanged else join_next_version(chunks)
     if not is_result(value, delta):
         raise BadDelta("its result has the wrong checksum")
     return value

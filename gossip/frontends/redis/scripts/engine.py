@@ -10,13 +10,13 @@ Invariants:
 import queue
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds
 from gossip.config.settings import SCRIPTS_NEED_LUPA
-from gossip.container.allocator import release_free_memory, reusing_large_blocks
+from gossip.container.allocator import release_free_memory
 from gossip.frontends.redis.resp.replies import OK, CommandError, OverLimit, Reply, Unsupported
 from gossip.frontends.redis.scripts.cache import MAX_CACHED_SCRIPTS, Script, ScriptCache, parse_script, sha1hex
 from gossip.frontends.redis.scripts.limits import (
@@ -177,9 +177,7 @@ class ScriptEngine:
             is_slow = False
             budget.begin_script(self._cpu_seconds)
             try:
-                # Each change of a collection copies it, and a long script may remove 1,000 members one by one.
-                with reusing_large_blocks() if may_block() else nullcontext():
-                    return interpreter.run(script, keys_and_args, run_command, is_resp3, budget, seed)
+                return interpreter.run(script, keys_and_args, run_command, is_resp3, budget, seed)
             except NeedsThread:
                 is_slow = True
                 raise
