@@ -61,7 +61,7 @@ def wait_for_warning(node: RunningNode, since: int, text: str) -> None:
 @contextmanager
 def paused(*nodes: RunningNode) -> Iterator[None]:
     for node in nodes:
-        node.process.send_signal(signal.SIGSTOP)
+        node.freeze()
     try:
         wait_until(lambda: all(") T " in Path(f"/proc/{node.process.pid}/stat").read_text() for node in nodes))
         yield

@@ -3,7 +3,6 @@
 import json
 import os
 import pty
-import signal
 import socket
 import subprocess
 
@@ -231,7 +230,7 @@ def test_both_commands_need_the_token(import_file, tmp_path):
 
 def test_import_is_complete_but_fails_if_a_peer_does_not_ack(import_file):
     with cluster([[], []]) as (target, peer):
-        peer.process.send_signal(signal.SIGSTOP)
+        peer.freeze()
         status, output, errors = import_file(export_of(*numbered(1500)), "--wait=1", "--timeout=0.2", target=target)
         assert (status, output) == (1, b"imported 1,500 keys\n")
         assert errors.startswith("gossipcar: too few peers acked the keys in time")

@@ -12,7 +12,7 @@ from tests.support.nodes import RunningNode
 
 def stop(node: RunningNode) -> None:
     """Let a node hang: it accepts connections, but answers nothing until it gets SIGCONT."""
-    node.process.send_signal(signal.SIGSTOP)
+    node.freeze()
     os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
 
 

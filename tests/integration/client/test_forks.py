@@ -106,7 +106,7 @@ def test_forked_copy_follows_the_map(client: Client) -> None:
 def test_forked_copy_is_stale_until_it_follows_the_map(node: RunningNode, client: Client) -> None:
     client.put("flags/a", "old")
     with client.follow("flags/") as flags:
-        node.process.send_signal(signal.SIGSTOP)
+        node.freeze()
         try:
             assert forked(lambda: (flags["flags/a"], flags.stale)) == (b"old", True)
             assert flags.stale is False

@@ -110,7 +110,7 @@ def test_large_commands_wait_for_a_peer_that_hangs(nodes: list[RunningNode], att
     """The messages for the peer must not pile up meanwhile."""
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
     with attack:
-        nodes[1].process.send_signal(signal.SIGSTOP)
+        nodes[1].freeze()
         concurrently(9, lambda: send(nodes[0].redis_port, command))
         nodes[1].process.send_signal(signal.SIGCONT)
 

@@ -36,7 +36,7 @@ def test_nodes_that_filled_up_separately_converge() -> None:
     flags = (*SMALL, f"--peers=127.0.0.1:{ports[0]},127.0.0.1:{ports[1]}")
     with RunningNode(*flags, peer_port=ports[0]) as one:
         fill(one, "one")
-        one.process.send_signal(signal.SIGSTOP)  # otherwise it may sync before the other node is full
+        one.freeze()  # otherwise it may sync before the other node is full
         with RunningNode(*SMALL, peer_port=ports[1]) as two:
             fill(two, "two")
             one.process.send_signal(signal.SIGCONT)

@@ -2,7 +2,6 @@
 
 import itertools
 import random
-import signal
 import socket
 import subprocess
 import sys
@@ -123,7 +122,7 @@ def test_replaced_values_do_not_pile_up_for_a_paused_peer():
     with cluster([FLAGS] * 2) as (node, paused):
         idle_bytes = resident(node.process.pid)
         http_put_and_wait(node, "k0")
-        paused.process.send_signal(signal.SIGSTOP)
+        paused.freeze()
         with ThreadPoolExecutor(30) as pool:
             list(pool.map(lambda _: requests.put(f"{node.url}/map/k0?wait=1&timeout=1", BINARY), range(30)))
         assert_below((peak_memory(node.process.pid) - idle_bytes) / MIB - 8, 128, "MiB besides the entries")

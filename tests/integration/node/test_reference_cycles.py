@@ -103,7 +103,7 @@ def test_clients_and_peers_that_fail(nodes: list[RunningNode]) -> None:
             client.shutdown(socket.SHUT_WR)
             receive_all(client)
     for peer in peers:
-        peer.process.send_signal(signal.SIGSTOP)
+        peer.freeze()
         with connected(node.redis_port) as client:
             assert client.pipeline([("SET", "a", 1), ("WAIT", 1, 1500), ("INCR", "a")]) == ["+OK", 0, 2]
         peer.process.send_signal(signal.SIGCONT)

@@ -30,7 +30,7 @@ def busy_node(paused_peer: RunningNode) -> Iterator[RunningNode]:
     """A node whose shutdown takes until its peer answers."""
     with RunningNode(peers_flag([paused_peer.peer_port]), "--gossip-interval=3600") as node:
         wait_until(lambda: requests.get(f"{node.peer_url}/readyz", timeout=5).status_code == 200)
-        paused_peer.process.send_signal(signal.SIGSTOP)
+        paused_peer.freeze()
         yield node
 
 

@@ -1,6 +1,5 @@
 """Writes beside a pod that is still copying the map. To keep it at that, its store is too small for the map."""
 
-import signal
 from contextlib import ExitStack
 
 import pytest
@@ -49,7 +48,7 @@ def write(node, wait, timeout=30):
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_writes_and_reservations_do_not_wait_for_it(start, replicas):
     old, new = start(replicas)
-    new.process.send_signal(signal.SIGSTOP)
+    new.freeze()
     assert write(old, "all") == (204, replicas - 1)
     with connected(old.redis_port) as redis:
         assert [redis.ask("SET", "lock", 1, "NX"), redis.ask("INCR", "count")] == ["+OK", 1]
@@ -63,5 +62,5 @@ def test_majority_and_numbers_ask_it_if_they_need_it(start):
     with connected(old.redis_port) as redis:
         wait_until(lambda: redis.ask("SET", "key-0", "", "XX") == "+OK", what="a majority")
     assert [write(old, "majority"), write(old, 1)] == [(204, 1), (204, 1)]
-    new.process.send_signal(signal.SIGSTOP)
+    new.freeze()
     assert write(old, "majority", timeout=0.2) == (202, 0)

@@ -40,7 +40,7 @@ def test_nodes_stay_in_sync_during_writes(is_full_run: bool) -> None:
 def test_paused_peer_is_out_of_sync_until_it_runs_again() -> None:
     with cluster([[]] * 3) as (node, _, paused):
         wait_until(lambda: counts(node) == (2, 0), 60)
-        paused.process.send_signal(signal.SIGSTOP)
+        paused.freeze()
         wait_until(lambda: counts(node) == (1, 1), 60)
         assert f"127.0.0.1:{paused.peer_port}" in report(node)["noAnswer"]
         paused.process.send_signal(signal.SIGCONT)
