@@ -13,6 +13,9 @@ const token = {
 /** Number of requests that this page has sent. The traffic chart subtracts them from the node's request count. */
 let ownRequests = 0;
 
+/** Milliseconds by which the node's clock is ahead of the browser's, to within a second, from the last response's Date header. */
+let nodeClockOffsetMs = 0;
+
 /** Sends a GET request and returns the response body. Throws TokenRequired for status 401, else Error with the node's message. */
 async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
   const query = new URLSearchParams(parameters).toString();
@@ -24,6 +27,7 @@ async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = 
   try {
     const url = query ? `${path}?${query}` : path;
     const answer = await fetch(url, { headers, cache: 'no-store', signal: abort.signal });
+    nodeClockOffsetMs = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
     if (answer.status === 401) throw new TokenRequired();
     const text = await answer.text();
     if (!answer.ok) throw new Error(text.trim() || `status ${answer.status}`);

@@ -114,7 +114,8 @@ function showKeys() {
 
 function makeKeyRow() {
   const row = html('li', {}, html('details', {}, html('summary', {}, html('bdi', { class: 'key' }), ' ',
-    html('bdi', { class: 'value' }), ' ', html('time', { class: 'quiet' })), html('div', { class: 'whole' })));
+    html('bdi', { class: 'value' }), ' ', html('span', { class: 'ttl quiet' }), ' ', html('time', { class: 'quiet' })),
+  html('div', { class: 'whole' })));
   row.firstChild.addEventListener('toggle', () => showDetails(row.firstChild));
   return row;
 }
@@ -123,7 +124,8 @@ const entryOf = new WeakMap();
 
 function updateKeyRow(row, { key, entry }) {
   const details = row.firstChild;
-  const [name, value, when] = details.firstChild.children;
+  const [name, value, ttl, when] = details.firstChild.children;
+  setText(ttl, formatTtl(entry.expiry));
   const before = entryOf.get(details);
   if (before && before.entry === entry) return;
   entryOf.set(details, { key, entry });

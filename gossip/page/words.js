@@ -34,6 +34,13 @@ function formatDuration(seconds) {
   return `${Math.floor(seconds / large)} ${name}${over ? ` ${over} ${rest}` : ''}`;
 }
 
+/** Formats the time until an expiry, which is in microseconds since 1970 by the node's clock. */
+function formatTtl(expiry) {
+  if (!expiry) return 'none';
+  const seconds = Math.floor((expiry / 1000 - Date.now() - nodeClockOffsetMs) / 1000);
+  return seconds > 0 ? formatDuration(seconds) : '0 s';
+}
+
 /** Formats a timestamp in microseconds since 1970. Omits the date if it is today. */
 function time(stamp) {
   const date = new Date(stamp / 1000);

@@ -68,6 +68,21 @@ def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes:
     assert browser.console() == []
 
 
+def test_ttl_counts_down_by_the_nodes_clock(browser: Browser, nodes: list[RunningNode]) -> None:
+    browser.open(nodes[0].url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    assert browser.texts(".keys .headings span") == ["Key", "Value", "TTL", "Written"]
+    assert browser.texts(".changes .headings span") == ["Change", "Key", "Value", "Time"]
+    browser.run("const now = Date.now; Date.now = () => now() + 2 * 86400 * 1000")
+    put(nodes[1], {"flag": "on"})
+    for key, ttl in (("lease", 3000), ("session", 14 * 86400 + 1800)):
+        requests.put(f"{nodes[1].url}/map/{key}?ttl={ttl}", b"ann", timeout=5)
+    browser.wait(lambda: browser.texts("#key-rows .ttl")[::2] == ["none", "14 d"], "the TTLs")
+    first = browser.texts("#key-rows .ttl")[1]
+    browser.wait(lambda: browser.texts("#key-rows .ttl")[1] != first, "a shorter TTL")
+    requests.delete(f"{nodes[1].url}/map?k=flag&k=lease&k=session&wait=all", timeout=5)
+
+
 def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
