@@ -36,9 +36,12 @@ _ADVISED_FILL = 2 / 3
 """Fraction of an advised limit that today's data takes at most, which leaves room to grow before the first warning."""
 _FEW_KEYS, _FEW_BYTES, _SMALL_SHARE = 100, _MIB, 0.1
 """Up to these amounts, keys without a TTL look like flags, counters and version numbers rather than like a cache."""
-_MILLICORES_BY_RATE = ((0, 0), (100, 55), (500, 190), (4_000, 1_000))
-"""(writes per second of all pods, CPU of each pod), from docs/sizing.md and docs/performance.md. A node uses at most
-one core."""
+_MILLICORES_BY_RATE = ((0, 3), (10, 10), (100, 55), (500, 190), (4_100, 403))
+"""(writes per second of all pods, CPU of each of three pods), as docs/sizing.md and docs/performance.md have measured
+them. A test compares these figures with both pages."""
+_MAX_MEASURED_RATE = _MILLICORES_BY_RATE[-1][0]
+_MAX_MILLICORES = 1_000
+"""A node uses at most one core."""
 _REQUESTED_MILLICORES = 50
 _BURST_SECONDS = 60
 """Writes that the nodes can do within this time may have been a bulk load, whatever their rate."""
@@ -172,23 +175,31 @@ def _check_write_rate(facts: Facts) -> Iterator[Finding]:
     if not uptime.isdecimal():
         yield unknown("writes", "the server doesn't tell its uptime: compare their rate with docs/sizing.md#cpu")
         return
-    rate, most = writes / max(1, int(uptime)), _MILLICORES_BY_RATE[-1][0]
+    rate = writes / max(1, int(uptime))
     average = f"{f'{rate:,.0f}' if rate >= 1 else 'under 1'} per second, on average since Redis started{_ago(uptime)}"
-    if rate > most:
-        problem = f"each pod would need {rate / most:,.1f} cores, but a node uses one, for up to {most:,} per second"
-        level = wrong if writes > most * _BURST_SECONDS else warning
-        yield level("writes", f"{average}: {problem}. Keep them on Redis; if they were a bulk load, check later")
-        return
-    millicores = next(
-        math.ceil(low_cpu + (high_cpu - low_cpu) * (rate - low) / (high - low))
-        for (low, low_cpu), (high, high_cpu) in pairwise(_MILLICORES_BY_RATE)
-        if rate <= high
-    )
+    millicores = _millicores_at(rate)
     need = f"{average}: each pod would need about {millicores}m of CPU"
-    if millicores <= _REQUESTED_MILLICORES:
-        yield ok("writes", f"{need}, and more at peaks")
-    else:
+    may_be_bulk_load = writes <= _MAX_MEASURED_RATE * _BURST_SECONDS
+    if millicores > _MAX_MILLICORES:
+        problem = f"{average}: each pod would need {millicores / 1_000:,.1f} cores, but a node uses one"
+        level = warning if may_be_bulk_load else wrong
+        yield level("writes", f"{problem}. Keep them on Redis; if they were a bulk load, check later")
+    elif rate > _MAX_MEASURED_RATE:
+        problem = f"{need}, but we have measured only up to {_MAX_MEASURED_RATE:,} per second"
+        level = warning if may_be_bulk_load else unknown
+        yield level("writes", f"{problem}. Try this load on nodes before you move")
+    elif millicores > _REQUESTED_MILLICORES:
         yield warning("writes", f"{need}; raise the sidecar's CPU request to that, and more for peaks")
+    else:
+        yield ok("writes", f"{need}, and more at peaks")
+
+
+def _millicores_at(rate: float) -> int:
+    """Returns each pod's CPU at this many writes per second: interpolated, and proportional above the measurements."""
+    for (low, low_cpu), (high, high_cpu) in pairwise(_MILLICORES_BY_RATE):
+        if rate <= high:
+            return math.ceil(low_cpu + (high_cpu - low_cpu) * (rate - low) / (high - low))
+    return math.ceil(_MILLICORES_BY_RATE[-1][1] * rate / _MAX_MEASURED_RATE)
 
 
 def _is_only_for_messages(facts: Facts) -> bool:

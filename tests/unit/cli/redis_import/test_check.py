@@ -31,7 +31,7 @@ def test_session_store_fits_and_the_report_names_the_settings():
         "ok       commands: none that Gossipcar lacks since Redis started (3 days ago) or CONFIG RESETSTAT; options "
         "are not counted",
         "ok       writes: under 1 per second, on average since Redis started (3 days ago): each pod would need about "
-        "1m of CPU, and more at peaks",
+        "4m of CPU, and more at peaks",
         "ok       size: 318,000 bytes in 1,000 keys, 30% of the map",
         "ok       TTLs: all keys have one",
         "fits with these settings",
@@ -187,10 +187,12 @@ def test_redis_with_an_append_only_file_gets_the_question_whether_its_keys_may_b
 @pytest.mark.parametrize(
     ("writes", "seconds", "level", "rate", "need"),
     [
-        (50 * 3600, 3600, "ok", "50", "about 28m of CPU"),
+        (50 * 3600, 3600, "ok", "50", "about 30m of CPU"),
         (300 * 3600, 3600, "warning", "300", "about 123m of CPU; raise the sidecar's CPU request"),
-        (400_000, 2, "wrong", "200,000", "50.0 cores, but a node uses one, for up to 4,000 per second"),
-        (10_000, 0, "warning", "10,000", "2.5 cores"),
+        (4000 * 3600, 3600, "warning", "4,000", "about 398m of CPU; raise the sidecar's CPU request"),
+        (8200 * 3600, 3600, "unknown", "8,200", "about 806m of CPU, but we have measured only up to 4,100 per second"),
+        (400_000, 2, "wrong", "200,000", "19.7 cores, but a node uses one. Keep them on Redis"),
+        (20_000, 0, "warning", "20,000", "2.0 cores"),
     ],
 )
 def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, level, rate, need):
@@ -199,7 +201,9 @@ def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, leve
     (line,) = about("writes", facts)
     assert line.startswith(f"{level} {rate} per second, on average since Redis started")
     assert f"each pod would need {need}" in line
-    assert outcome(facts) == ((1, "does not fit, because of: writes") if level == "wrong" else FITS)
+    verdicts = {"wrong": (1, "does not fit, because of: writes")}
+    verdicts["unknown"] = (4, "unknown whether it fits, because of: writes")
+    assert outcome(facts) == verdicts.get(level, FITS)
 
 
 def test_command_that_redis_7_lacks_too_may_have_a_fallback():
