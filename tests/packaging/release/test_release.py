@@ -24,6 +24,11 @@ def test_changelog_starts_with_the_current_version() -> None:
     assert versions[0] == VERSION == gossip.__version__
 
 
+def test_each_release_in_the_changelog_has_its_date() -> None:
+    headings = re.findall(r"^## .*", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert [heading for heading in headings if not re.fullmatch(r"## [\d.]+ \(\d{4}-\d\d-\d\d\)", heading)] == []
+
+
 def test_each_release_in_the_changelog_opens_with_what_it_brings() -> None:
     changelog = (ROOT / "CHANGELOG.md").read_text()
     openings = dict(re.findall(r"^## (\S+).*\n\n(.*)", changelog, re.MULTILINE))
