@@ -57,7 +57,7 @@ LIMITS = {
         (
             "keys of one atomic command, script or transaction",
             f"{MAX_KEYS:,}, and {_size(MAX_KEYS_BYTES)} together",
-            "`UNSUPPORTED` if it is always atomic; others [fall back](atomic-commands.md#the-fallback)",
+            "`UNSUPPORTED` if it is always atomic; others [fall back](replication.md#the-fallback)",
         ),
     ],
     "HTTP": [

@@ -11,14 +11,15 @@ from redis import Redis
 
 from tests.compat.applications import log_in, user
 from tests.compat.redis.applications import application
-from tests.packaging.docs.markdown import DOCS
+from tests.packaging.docs.markdown import DOCS, examples_of
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
 
 PAGE = (DOCS / "moving-from-redis.md").read_text()
 CHECK, COPY, STRAGGLERS = re.findall(r"gossipcar\.py (import .*)", PAGE)
-(FLUSH,) = re.findall(r"python (-c .*)", PAGE)
+(FLUSH,) = re.findall(r"redis-cli -p 16379 (.*)", PAGE)
+(REPORT,) = examples_of("moving-from-redis")
 (GOING_BACK,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
 
 
@@ -32,7 +33,6 @@ def test_users_stay_logged_in_on_the_way_from_redis_and_back(tmp_path) -> None:
 
         def python(*arguments):
             arguments = [each.replace("redis:6379", f"127.0.0.1:{port}") for each in arguments]
-            arguments = [each.replace("'localhost', 6379", f"'127.0.0.1', {nodes[0].redis_port}") for each in arguments]
             environ = {"GOSSIPCAR_URL": nodes[0].url}
             done = subprocess.run(
                 [sys.executable, *arguments], cwd=ROOT, env=environ, capture_output=True, text=True, timeout=60
@@ -41,13 +41,14 @@ def test_users_stay_logged_in_on_the_way_from_redis_and_back(tmp_path) -> None:
             return done.stderr + done.stdout
 
         cookies = {name: log_in(old, name) for name in ("ann", "bob", "eve")}
-        assert python("gossipcar.py", *shlex.split(CHECK)).endswith("\nfits with these settings\n")
+        report = REPORT._replace(output=REPORT.output.replace("38.9 MiB in 150,000 keys, 61%", "... in 3 keys, 0%"))
+        assert report.matches(python("gossipcar.py", *shlex.split(CHECK)))
         assert python("gossipcar.py", *shlex.split(COPY)) == "imported 3 keys\n"  # a rehearsal
         logged_out = cookies.pop("eve")
         assert server.delete(f":1:django.contrib.sessions.cache{logged_out['sessionid']}") == 1
         assert "warning: the map had 3 keys before" in python("gossipcar.py", *shlex.split(COPY))
         assert user(new, logged_out) == "eve", "without the guide's first step"
-        assert python(*shlex.split(FLUSH)) == "+OK\n"
+        assert sidecar.execute_command(FLUSH) is True
         assert python("gossipcar.py", *shlex.split(COPY)) == "imported 2 keys\n"
         assert user(new, logged_out) == "anonymous"
 

@@ -54,6 +54,8 @@ class Example(NamedTuple):
 
     command: str
     output: str
+    is_for_kubernetes: bool = False
+    """Whether its block uses `kubectl` or `helm`."""
 
     @property
     def program(self) -> str:
@@ -65,15 +67,9 @@ class Example(NamedTuple):
         return re.match(r"python3 gossipcar\.py( -| demo|$)", self.command) is not None
 
     @property
-    def is_request(self) -> bool:
-        """Whether it needs a running node."""
-        is_command = self.command.startswith("python3 gossipcar.py ") and not self.runs_nodes
-        return is_command or self.program in ("curl", "redis-cli")
-
-    @property
     def is_read(self) -> bool:
         """Whether it can be repeated until a write has been replicated."""
-        return self.is_request and not re.search(r"^redis-cli | -X | (put|add|delete) ", self.command)
+        return not re.search(r"redis-cli | -X | (put|add|delete|import) ", self.command)
 
     @property
     def is_watcher(self) -> bool:
@@ -92,7 +88,7 @@ def examples(page: Path = README) -> list[Example]:
     for block in _CONSOLE.findall(page.read_text()):
         for example in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             command, _, output = example.partition("\n")
-            found.append(Example(command, output))
+            found.append(Example(command, output, bool(re.search(r"\b(kubectl|helm) ", block))))
     return found
 
 

@@ -1,6 +1,7 @@
 """The programs of `docs/recipes.md`, and an application that runs one of them."""
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -58,18 +59,17 @@ class Application:
         """
         (self._port,) = free_ports(1)
         source = code(INTRODUCTION, language) + code(recipe(title), language) + (rest or CALLS[language])
-        source = re.sub(r"(?<= )((?:Async)?Client)\(\)", rf"\1('{node.url}', timeout=10)", source)
+        source = re.sub(r"(?<= )((?:Async)?Client)\(\)", r"\1(timeout=10)", source)
         source = source.replace("timeout(1000)", "timeout(10_000)").replace("timeout=1)", "timeout=10)")
-        source = source.replace("http://localhost:80", node.url)
         source = source.replace("port=8765", f"host='127.0.0.1', port={self._port}")
         source = source.replace("port: 8765", f"host: '127.0.0.1', port: {self._port}")
-        assert node.url in source
         self._browsers = ExitStack()
         self._is_python = language == "python"
         command = [sys.executable, "-c"] if self._is_python else [program("node"), "--input-type=module", "-e"]
         self._process = subprocess.Popen(
             [*command, source],
             cwd=folder,
+            env={**os.environ, "GOSSIPCAR_URL": node.url},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -16,14 +17,21 @@ from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
 
-API = ("api", "api-updates", "api-events", "openfeature", "routes", "export-format", "api-reports", "redis")
+WITH_THE_TUTORIALS_NODES = (
+    *("api", "api-updates", "api-events", "routes", "export-format", "api-reports", "monitoring"),
+    *("redis", "guarantees", "replication", "sizing"),
+)
+WITH_A_NODE_OF_THEIR_OWN = (
+    *("backup", "client-access", "commands", "configuration", "full-map"),
+    *("memcached", "recipes", "redis-scripts", "secrets", "tls"),
+)
 
 
 class Terminal:
     """A command that runs until it is stopped."""
 
-    def __init__(self, command: list[str], environ: dict[str, str]) -> None:
-        self._process = subprocess.Popen(command, cwd=ROOT, env=environ, stdout=subprocess.PIPE, text=True)
+    def __init__(self, command: list[str], folder: Path, environ: dict[str, str]) -> None:
+        self._process = subprocess.Popen(command, cwd=folder, env=environ, stdout=subprocess.PIPE, text=True)
 
     def lines(self, count: int) -> str:
         """Return the next lines that it prints; fewer if they take too long."""
@@ -43,7 +51,10 @@ class Terminal:
 class Machine:
     """A network namespace, in which all ports are free, and port 80 needs privileges that processes don't have."""
 
-    def __init__(self) -> None:
+    def __init__(self, folder: Path) -> None:
+        """`folder` stands for a clone of the repository, and gets the files that commands write."""
+        self._folder = folder
+        (folder / "gossipcar.py").symlink_to(ROOT / "gossipcar.py")
         self._namespace = subprocess.Popen(
             ["unshare", "--net", "sh", "-c", "ip link set lo up && echo up && exec sleep 600"],
             stdout=subprocess.PIPE,
@@ -64,19 +75,24 @@ class Machine:
         return [*enter, "bash", "-c", command]
 
     def run(self, example: Example) -> str:
-        """Return what the example prints. Repeat a read until its output is right, as replication takes time."""
+        """Return what the example prints. Repeat a read until its output is right, as replication takes time.
+
+        The output that a page shows includes standard error. The command must succeed, unless that is an error line.
+        """
         deadline = time.monotonic() + 30
         while True:
             printed = subprocess.run(
                 self._inside(example.command),
-                cwd=ROOT, env=self._environ, capture_output=True, text=True, timeout=30, check=True,
+                stdout=subprocess.PIPE, stderr=subprocess.STDOUT if example.output else None,
+                cwd=self._folder, env=self._environ, text=True, timeout=30,
+                check=not example.output.startswith("gossipcar: "),
             ).stdout  # fmt: skip
             if example.matches(printed) or not example.is_read or time.monotonic() > deadline:
                 return printed
             time.sleep(0.1)
 
     def start(self, example: Example) -> Terminal:
-        self._terminals.append(Terminal(self._inside(f"exec {example.command}"), self._environ))
+        self._terminals.append(Terminal(self._inside(f"exec {example.command}"), self._folder, self._environ))
         return self._terminals[-1]
 
     def close(self) -> None:
@@ -87,16 +103,21 @@ class Machine:
 
 
 @pytest.fixture
-def machine() -> Iterator[Machine]:
+def machine(tmp_path: Path) -> Iterator[Machine]:
     if os.geteuid() != 0 or not all(map(shutil.which, ("unshare", "nsenter", "setpriv", "ip", "curl", "redis-cli"))):
         pytest.skip("needs root, util-linux, iproute2, curl and redis-cli, for a network where every port is free")
-    machine = Machine()
+    machine = Machine(tmp_path)
     yield machine
     machine.close()
 
 
 def check(example: Example, printed: str) -> None:
     assert example.matches(printed), f"{example.command}\nprinted\n{printed}\nnot\n{example.output}"
+
+
+def is_run_elsewhere(example: Example) -> bool:
+    """Whether it needs Kubernetes (test_kubectl.py), Docker (`image/`), or pip (`release/` and `.ci/run`)."""
+    return example.is_for_kubernetes or example.program == "docker" or ".venv/" in example.command
 
 
 def follow(machine: Machine, page: list[Example]) -> None:
@@ -108,7 +129,7 @@ def follow(machine: Machine, page: list[Example]) -> None:
         elif example.is_watcher:
             terminal = machine.start(example)
             watchers.append((example, terminal, terminal.lines(1)))
-        elif example.is_request:
+        elif not is_run_elsewhere(example):
             check(example, machine.run(example))
     for example, terminal, first_line in watchers:
         check(example, first_line + terminal.lines(example.output.count("\n") - 1))
@@ -124,19 +145,24 @@ def test_tutorial_leaves_an_empty_map_for_the_examples_of_the_api(machine: Machi
     follow(machine, [*examples(TUTORIAL), Example("python3 gossipcar.py keys --url http://localhost:8002", "")])
 
 
-def test_api_with_the_three_nodes_of_the_tutorial(machine: Machine) -> None:
+def test_pages_that_use_the_three_nodes_of_the_tutorial(machine: Machine) -> None:
     nodes = [example for example in examples(TUTORIAL) if example.runs_nodes]
     assert len(nodes) == 3
-    follow(machine, nodes + examples_of(*API))
+    follow(machine, nodes + examples_of(*WITH_THE_TUTORIALS_NODES))
+
+
+@pytest.mark.parametrize("page", WITH_A_NODE_OF_THEIR_OWN)
+def test_page_that_starts_its_own_node(machine: Machine, page: str) -> None:
+    follow(machine, examples_of(page))
 
 
 def test_every_command_is_tested() -> None:
-    followed = {README, TUTORIAL, *pages(*API)}
-    run_by_ci = {*pages("testing")}
-    run_as_a_whole = {*pages("runbook", "troubleshooting", "full-map", "maintenance", "secrets", "backup")}
-    run_as_a_whole |= {*pages("upgrading", "security", "tls")}  # both in test_kubectl.py
-    assert {page for page in PAGES if examples(page)} == followed | run_by_ci | run_as_a_whole
-    others = [e for page in followed for e in examples(page) if not (e.runs_nodes or e.is_request)]
-    elsewhere = {"docker"}  # in tests/packaging/image
-    rest = [example.command for example in others if example.program not in elsewhere]
-    assert [command.endswith("-m pytest") for command in rest] == [True]  # .ci/run runs it
+    def pages_with(is_for_kubernetes: bool) -> set[Path]:
+        return {page for page in PAGES for example in examples(page) if example.is_for_kubernetes is is_for_kubernetes}
+
+    here = {README, TUTORIAL, *pages(*WITH_THE_TUTORIALS_NODES, *WITH_A_NODE_OF_THEIR_OWN)}
+    elsewhere = {*pages("testing", "moving-from-redis")}  # .ci/run, and tests/compat/redis/test_moving.py
+    assert pages_with(is_for_kubernetes=False) == here | elsewhere
+    in_test_kubectl = ("runbook", "full-map", "maintenance", "secrets", "backup", "upgrading", "security", "tls")
+    assert pages_with(is_for_kubernetes=True) == {*pages(*in_test_kubectl, "kustomize", "helm")}
+    assert {page for page in here for example in examples(page) if ".venv/" in example.command} == {README}

@@ -16,10 +16,11 @@ import yaml
 from gossip.client import Client
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import DOCS, Example, examples_of
-from tests.packaging.manifests.documented import render_example, with_components
+from tests.packaging.manifests.documented import render_example, with_components, write_chart
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
+from tests.support.programs import program
 from tests.support.releases import write_release
 
 OLD_SECRET = "the old secret, at random"
@@ -48,6 +49,10 @@ else
     exec {kubectl} "$@"
 fi
 """
+
+
+def in_kubernetes(*pages: str) -> list[Example]:
+    return [example for example in examples_of(*pages) if example.is_for_kubernetes]
 
 
 def objects() -> list[Document]:
@@ -163,7 +168,7 @@ def test_runbook(cluster: Cluster) -> None:
     assert node.put("report/1", b"x" * 2000) == 201
     assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
     wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
-    page = examples_of("runbook", "troubleshooting", "full-map", "maintenance", "secrets")
+    page = in_kubernetes("runbook", "full-map", "maintenance", "secrets")
     printed = {example.command: cluster.run(example) for example in page}
     (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
     assert "prefix 'report/': 2,008 bytes in 1 key" in usage
@@ -172,8 +177,7 @@ def test_runbook(cluster: Cluster) -> None:
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
     assert cluster.container["resources"]["limits"]["memory"] == "448Mi", "the next apply would undo a command's change"
-    _, _, section = (DOCS / "full-map.md").read_text().partition("## Make room")
-    larger = yaml.safe_load(section.split("```yaml")[1].split("```")[0])
+    larger = yaml.safe_load((DOCS / "sizing.md").read_text().split("```yaml")[1].split("```")[0])
     assert larger["resources"]["limits"] == {"memory": "832Mi"}
     assert larger["env"] == [{"name": "MAX_STORE_BYTES", "value": "128Mi"}]
     assert ("Pod", "POD") not in cluster.api.objects
@@ -195,7 +199,7 @@ def test_upgrade_and_rollback(cluster: Cluster) -> None:
 
 def test_copy_a_map(cluster: Cluster) -> None:
     assert cluster.nodes[0].put("session", b"ann") == 201
-    for example in examples_of("backup"):
+    for example in in_kubernetes("backup"):
         if "gossipcar.py import" in example.command:
             with Client(cluster.nodes[0].url, timeout=10) as client:
                 assert client.delete("session", wait="all", wait_timeout=10)
@@ -207,7 +211,8 @@ def test_copy_a_map(cluster: Cluster) -> None:
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
     render_example(cluster.folder, with_components("sidecar", "secret"))
-    printed = {example.command: cluster.run(example) for example in examples_of("security", "tls")}
+    commands = [example for example in examples_of("security", "tls") if not example.runs_nodes]
+    printed = {example.command: cluster.run(example) for example in commands}
     assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
     assert cluster.api.objects["Secret", "gossipcar-peers-tls"]["data"].keys() == {"tls.crt", "tls.key", "ca.crt"}
     locked = parse(printed["kubectl apply -k ."])
@@ -220,3 +225,12 @@ def test_security(cluster: Cluster) -> None:
     environ = {name: str(cluster.folder / file) for name, file in files.items()}
     with RunningNode("--health-port=0", environ=environ) as node:
         wait_until(lambda: "node is up" in node.log, what="a node with TLS")
+
+
+@pytest.mark.parametrize(("page", "write_files"), [("kustomize", render_example), ("helm", write_chart)])
+def test_files_of_the_page_render_as_it_shows(page, write_files, tmp_path: Path) -> None:
+    (example,) = examples_of(page)
+    program(example.program)
+    write_files(tmp_path)
+    printed = subprocess.check_output(["bash", "-c", example.command], cwd=tmp_path, text=True)
+    assert example.matches(printed), printed

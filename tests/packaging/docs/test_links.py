@@ -1,4 +1,4 @@
-"""Links and file names in the docs exist, and the README links to every page."""
+"""Links and file names in the docs exist, and the index links to every page."""
 
 import re
 import subprocess
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.docs.markdown import PAGES, README, anchors, links
+from tests.packaging.docs.markdown import DOCS, PAGES, README, anchors, links
 from tests.support.nodes import ROOT
 from tests.support.releases import RELEASES
 
@@ -52,6 +52,10 @@ def test_every_page_can_be_reached_from_the_readme() -> None:
         linked = {(page.parent / link.partition("#")[0]).resolve() for link in links(page.read_text())}
         queue += (linked & set(PAGES)) - reached
     assert set(PAGES) - reached == set()
+
+
+def test_index_lists_every_page_of_the_manual() -> None:
+    assert {page.name for page in DOCS.glob("*.md")} - {*links((DOCS / "README.md").read_text())} == {"README.md"}
 
 
 def test_broken_links_are_found(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The recipes of the guide work as printed, in Python and in Node, also when visitors leave and the sidecar restarts.
 
-Only the addresses and the client's timeout are replaced.
+Only the WebSocket's port and the timeouts are replaced.
 """
 
 import socket

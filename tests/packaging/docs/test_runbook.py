@@ -7,7 +7,7 @@ import yaml
 from tests.packaging.docs.markdown import RUNBOOK
 from tests.support.nodes import ROOT
 
-INDEX = [row.split("|")[1:-1] for row in re.findall(r"^\| \[.*\|.*\|.*\|.*\|$", RUNBOOK.read_text(), re.MULTILINE)]
+INDEX = [row.split("|")[1:-1] for row in re.findall(r"^\| \[.*\|.*\|.*\|$", RUNBOOK.read_text(), re.MULTILINE)]
 
 
 def test_log_messages_of_the_index_exist() -> None:

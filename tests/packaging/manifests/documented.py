@@ -35,7 +35,10 @@ HELM_CHART, HELM_TEMPLATE, HELM_VALUES = _blocks("yaml", HELM_PAGE)
 POLICIES = _blocks("yaml", POLICIES_PAGE)
 (HOST_NETWORK,) = _blocks("yaml", PLATFORMS_PAGE)
 TLS_BLOCK, TLS_VALUES = _blocks("yaml", TLS_PAGE)
-TLS_SETUP, TLS_MOVE = ("\n".join(re.findall(r"^\$ (.*)", text, re.MULTILINE)) for text in _blocks("console", TLS_PAGE))
+_CERTIFICATES, _SECRET, TLS_MOVE = (
+    "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in _blocks("console", TLS_PAGE)
+)
+TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
 (POD_MONITOR,) = _blocks("yaml", MONITORING_PAGE)
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 

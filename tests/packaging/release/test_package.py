@@ -1,5 +1,6 @@
 """The wheel has the package and nothing else, and works once it is installed."""
 
+import os
 import subprocess
 import sys
 import zipfile
@@ -7,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.packaging.docs.markdown import examples
 from tests.packaging.release.checkout import VERSION
-from tests.support.nodes import ROOT
+from tests.support.nodes import ROOT, RunningNode
 
 APPLICATION_TEST = """
 def test_application(gossipcar) -> None:
@@ -44,3 +46,16 @@ def test_installed_package_has_the_command_and_the_fixture(packages: Path, tmp_p
     (tmp_path / "test_application.py").write_text(APPLICATION_TEST)
     tests = subprocess.run([python, "-m", "pytest", "-q"], cwd=tmp_path, capture_output=True, text=True)
     assert "1 passed" in tests.stdout, tests.stdout
+
+
+def test_readme_installs_the_command_and_the_client(tmp_path: Path) -> None:
+    subprocess.run(["git", "clone", "-q", ROOT, tmp_path], check=True)
+    steps = [example for example in examples() if ".venv/" in example.command and "pytest" not in example.command]
+    assert len(steps) == 3
+    with RunningNode() as node:
+        assert [node.put("a", b"1"), node.put("b", b"2")] == [201, 201]
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        environ = {**os.environ, "PATH": path, "GOSSIPCAR_URL": node.url}
+        for step in steps:
+            printed = subprocess.check_output(["bash", "-c", step.command], cwd=tmp_path, env=environ, text=True)
+            assert step.matches(printed), printed
