@@ -48,10 +48,14 @@ def readers(is_full_run: bool) -> int:
 def test_crowd_reads_a_large_hash(node: RunningNode, readers: int) -> None:
     with ExitStack() as stack:
         clients = [stack.enter_context(connected(node.redis_port, seconds=120)) for _ in range(readers)]
+        other = stack.enter_context(connected(node.redis_port))
+        assert other.ask("PING") == "+PONG"
         for client in clients:
             client.send([("HGETALL", "h"), ("QUIT",)])
-        with connected(node.redis_port) as other:
-            assert other.ask("HGET", "h", "field:00000007") == VALUE
+        assert other.ask("HGET", "h", "field:00000007") == VALUE
+        # A new connection is accepted after those of the crowd, so it waits about as long as the last of them.
+        with connected(node.redis_port, seconds=120) as newcomer:
+            assert newcomer.ask("HGET", "h", "field:00000007") == VALUE
         assert requests.get(f"{node.peer_url}/readyz", timeout=30).status_code == 200
         assert {len(client.stream.read()) for client in clients} == {FIELDS * FIELD_REPLY_BYTES + 13}
 
