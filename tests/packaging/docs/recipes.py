@@ -65,7 +65,7 @@ class Application:
         source = source.replace("port: 8765", f"host: '127.0.0.1', port: {self._port}")
         self._browsers = ExitStack()
         self._is_python = language == "python"
-        command = [sys.executable, "-c"] if self._is_python else [program("node"), "--input-type=module", "-e"]
+        command = [sys.executable, "-uc"] if self._is_python else [program("node"), "--input-type=module", "-e"]
         self._process = subprocess.Popen(
             [*command, source],
             cwd=folder,
@@ -75,10 +75,13 @@ class Application:
             text=True,
         )
 
+    def read_line(self) -> str:
+        assert self._process.stdout
+        return self._process.stdout.readline()
+
     def read(self) -> object:
         """Returns the next value that the program prints."""
-        assert self._process.stdout
-        return json.loads(self._process.stdout.readline())
+        return json.loads(self.read_line())
 
     def call(self, name: str, *arguments: str) -> object:
         """Calls a function by its name in Python."""

@@ -98,6 +98,14 @@ def wait_for_delivery(sender: ClientConnection, receiver: ClientConnection, text
     wait_until(has_arrived, what=f"the message {text!r}")
 
 
+def test_watch_a_flag(node: RunningNode, other_pod: Client) -> None:
+    other_pod.put("flags/dark-mode", "on")
+    with Application("python", node, "Watch a flag") as application:
+        assert application.read_line() == "flags/dark-mode b'on'\n"
+        other_pod.delete("flags/dark-mode")
+        assert application.read_line() == "flags/dark-mode None\n"
+
+
 def test_presence(language: str, folder: Path, node: RunningNode, other_pod: Client) -> None:
     with Application(language, node, "Presence", PRESENCE_SERVER[language] + CALLS[language], folder) as application:
         assert application.call("online") == []
@@ -205,7 +213,7 @@ def test_recipes_go_on_after_a_killed_sidecar(language: str, folder: Path) -> No
 def test_every_recipe_is_tested() -> None:
     titles = [section.partition("\n")[0] for section in RECIPES]
     elsewhere = ["Feature flags", "Rate limits in Express"]  # in tests/compat/openapi and tests/compat/redis
-    here = ["Presence", "Cache invalidation", "Live updates", "Rate limits"]
+    here = ["Watch a flag", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
     assert sorted(titles) == sorted(elsewhere + here)
 
 
