@@ -142,7 +142,7 @@ def measure(link: Link, sidecar: "Redis", redis: "Redis", round_trips_ms: list[f
 
 
 def print_tables(results: list[Figures]) -> None:
-    """Prints the latencies and the break-even points, as docs/performance.md has them."""
+    """Prints the latencies and the break-even points, from which the README's table is taken."""
     links = [f"round trip {rounded(figures.round_trip)} ms" for figures in results]
     print_table_head(["request"], [heading for link in links for heading in (f"{link}: sidecar", "Redis", "ratio")])
     for request in REQUESTS:
