@@ -164,11 +164,12 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def test_runbook(cluster: Cluster) -> None:
+    first_look, *page = in_kubernetes("runbook", "full-map", "maintenance", "secrets")
+    cluster.run(first_look)  # while the nodes are in sync
     node = cluster.nodes[0]
     assert node.put("report/1", b"x" * 2000) == 201
     assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
     wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
-    page = in_kubernetes("runbook", "full-map", "maintenance", "secrets")
     printed = {example.command: cluster.run(example) for example in page}
     (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
     assert "prefix 'report/': 2,008 bytes in 1 key" in usage
