@@ -187,6 +187,8 @@ def encode_chunks(message: Message) -> list[bytes]:
         chunks += _section(_TAG_ATOMIC, [message.atomic])
     if message.deltas:
         chunks += _section(_TAG_DELTAS, _encode_deltas(message.deltas))
+    if message.accepts_deltas:
+        chunks.append(_DELTA_SUPPORT[message.has_rebuilt])
     if message.child_hashes:
         hashes = [_CHILD_HASHES.pack(subtree, *hashes) for subtree, hashes in message.child_hashes.items()]
         chunks += _section(_TAG_CHILD_HASHES, hashes)
