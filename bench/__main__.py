@@ -15,7 +15,7 @@ SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
     "network": "what a web request waits for at its sidecar, and at one Redis server across a network",
     "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",
-    "collections": "CPU and traffic of a change to a hash, set or sorted set, by its size",
+    "deltas": "CPU and traffic of a change to a hash, set or sorted set, by its size",
     "compare": "CPU per operation of this checkout, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",

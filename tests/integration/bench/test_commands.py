@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from bench import network
+from bench import atomic, network
 from bench.__main__ import SUBCOMMANDS
 from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
@@ -16,8 +16,8 @@ TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "network": ["--round-trips=0.3", "--seconds=0.02"],
-    "atomic": TINY,
-    "collections": TINY,
+    "atomic": ["--only=hashes", *TINY],
+    "deltas": TINY,
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
@@ -110,6 +110,14 @@ def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
         namespaces_or_skip()
     options = [option.replace("{scratch}", str(tmp_path)) for option in TINY_RUNS[tried_subcommand]]
     assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
+
+
+@pytest.mark.release
+@pytest.mark.cpu
+@pytest.mark.parametrize("part", [part for part in atomic.PARTS if part not in ("uncontended", "hashes")])
+def test_other_parts_of_atomic_print_a_table(part):
+    _, rows = table(bench("atomic", f"--only={part}", *TINY))
+    assert rows
 
 
 @pytest.mark.release

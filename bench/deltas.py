@@ -155,7 +155,7 @@ def rows(clusters: Sequence[servers.Cluster], change: Change, runs: int, seconds
 
 
 def main(arguments: list[str]) -> None:
-    parser = argument_parser("collections", __doc__)
+    parser = argument_parser("deltas", __doc__)
     parser.add_argument("--other", help="a git revision without deltas, or a folder with its gossipcar.py")
     names = [change.name for change in CHANGES]
     parser.add_argument("--only", action="append", choices=names, metavar="CHANGE", help=f"one of {names}; repeatable")
