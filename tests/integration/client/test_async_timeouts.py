@@ -1,9 +1,10 @@
 """The Python client: the cases that take real time, such as timeouts."""
 
 import asyncio
-import os
 import socket
+import threading
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -12,16 +13,29 @@ from tests.support.fakes import TinyServer
 from tests.unit.client.calls import run
 
 
+def open_sockets() -> set[str]:
+    """Returns the IDs of this process's sockets. Their number says less: the GC may close those of earlier tests."""
+    found = set()
+    for path in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            found.add(str(path.readlink()))
+    return {name for name in found if name.startswith("socket:")}
+
+
 def test_timed_out_write_frees_its_connection() -> None:
+    accepted = threading.Event()
+
     def stay_silent(_: socket.socket) -> None:
+        accepted.set()
         server.over.wait()
 
     async def call(client: AsyncClient) -> None:
-        before = len(os.listdir("/proc/self/fd"))
+        before = open_sockets()
         with pytest.raises(NotReachable, match="timed out"):
             await client.put("a", bytes(20_000_000))
         await asyncio.sleep(0)
-        assert len(os.listdir("/proc/self/fd")) == before + 1  # that of the server
+        assert accepted.wait(30)
+        assert len(open_sockets() - before) == 1  # that of the server
 
     with TinyServer(stay_silent) as server:
         run(call, f"http://{server.address}", timeout=0.2)

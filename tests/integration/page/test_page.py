@@ -118,6 +118,7 @@ def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser,
         "Near a limit within the last hour: value_bytes at 87.5 %, connections at 90 %."
     )
     node.store.put(b"<b>", b"")
+    browser.wait(lambda: "<b>" in browser.texts("#key-rows .key"), "the new key, whose row moves the button")
     browser.element("#measure").click()
     browser.wait(lambda: browser.texts("#prefix-rows th") == ["queue:", "session:", "no prefix"], "the new prefix")
     assert browser.texts("#largest-rows th") == ["queue:index", "session:8f3a9c", "<b>"]
