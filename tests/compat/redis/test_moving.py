@@ -19,7 +19,7 @@ from tests.support.programs import redis_server
 PAGE = (DOCS / "moving-from-redis.md").read_text()
 CHECK, COPY, STRAGGLERS = re.findall(r"gossipcar\.py (import .*)", PAGE)
 (FLUSH,) = re.findall(r"redis-cli -p 16379 (.*)", PAGE)
-(REPORT,) = examples_of("moving-from-redis")
+REPORT, IMPORT = examples_of("moving-from-redis", "redis-import")
 (GOING_BACK,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
 
 
@@ -43,7 +43,7 @@ def test_users_stay_logged_in_on_the_way_from_redis_and_back(tmp_path) -> None:
         cookies = {name: log_in(old, name) for name in ("ann", "bob", "eve")}
         report = REPORT._replace(output=REPORT.output.replace("38.9 MiB in 150,000 keys, 61%", "... in 3 keys, 0%"))
         assert report.matches(python("gossipcar.py", *shlex.split(CHECK)))
-        assert python("gossipcar.py", *shlex.split(COPY)) == "imported 3 keys\n"  # a rehearsal
+        assert python(*shlex.split(IMPORT.command)[1:]) == IMPORT.output == "imported 3 keys\n"  # a rehearsal
         logged_out = cookies.pop("eve")
         assert server.delete(f":1:django.contrib.sessions.cache{logged_out['sessionid']}") == 1
         assert "warning: the map had 3 keys before" in python("gossipcar.py", *shlex.split(COPY))

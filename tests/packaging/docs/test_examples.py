@@ -161,7 +161,7 @@ def test_every_command_is_tested() -> None:
         return {page for page in PAGES for example in examples(page) if example.is_for_kubernetes is is_for_kubernetes}
 
     here = {README, TUTORIAL, *pages(*WITH_THE_TUTORIALS_NODES, *WITH_A_NODE_OF_THEIR_OWN)}
-    elsewhere = {*pages("testing", "moving-from-redis")}  # .ci/run, and tests/compat/redis/test_moving.py
+    elsewhere = {*pages("testing", "moving-from-redis", "redis-import")}  # .ci/run, and test_moving.py
     assert pages_with(is_for_kubernetes=False) == here | elsewhere
     in_test_kubectl = ("runbook", "full-map", "maintenance", "secrets", "backup", "upgrading", "security", "tls")
     assert pages_with(is_for_kubernetes=True) == {*pages(*in_test_kubectl, "kustomize", "helm")}

@@ -15,7 +15,7 @@ HELM = KUSTOMIZE.with_name("helm")
 INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE, POLICIES_PAGE, PLATFORMS_PAGE = (
     page.read_text() for page in pages("kubernetes", "kustomize", "helm", "network-policies", "platforms")
 )
-TLS_PAGE, MONITORING_PAGE = (page.read_text() for page in pages("tls", "monitoring"))
+TLS_PAGE, MONITORING_PAGE, AUTOSCALING_PAGE = (page.read_text() for page in pages("tls", "monitoring", "autoscaling"))
 
 
 def _blocks(language: str, page: str) -> list[str]:
@@ -40,6 +40,7 @@ _CERTIFICATES, _SECRET, TLS_MOVE = (
 )
 TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
 (POD_MONITOR,) = _blocks("yaml", MONITORING_PAGE)
+(AUTOSCALER,) = _blocks("yaml", AUTOSCALING_PAGE)
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 
 

@@ -6,6 +6,7 @@ from gossip import __version__
 from gossip.config.settings import SETTINGS
 from tests.packaging.manifests import rules
 from tests.packaging.manifests.documented import (
+    AUTOSCALER,
     BLOCK,
     BLOCK_OBJECTS,
     BLOCK_SETUP,
@@ -14,7 +15,7 @@ from tests.packaging.manifests.documented import (
     render_example,
     with_components,
 )
-from tests.packaging.manifests.manifest import VERSIONS, Manifest, schema_errors
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, parse, schema_errors
 from tests.packaging.manifests.workloads import WORKLOADS, containers, template_of, workload
 
 
@@ -30,6 +31,10 @@ def test_block_is_valid_in_each_kind_of_workload(kind):
     assert schema_errors(documents) == []
     assert containers(documents[0]) == ["gossipcar", "migrate", "shop"]
     assert [volume["name"] for volume in template_of(documents[0])["spec"]["volumes"]] == ["gossipcar-peers", "own"]
+
+
+def test_autoscaler_of_the_manual_is_valid():
+    assert schema_errors(parse(AUTOSCALER)) == []
 
 
 def test_block_follows_the_rules_for_the_sidecar(pasted):
