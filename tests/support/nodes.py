@@ -2,7 +2,6 @@
 
 import os
 import re
-import signal
 import subprocess
 import sys
 import tempfile
@@ -116,11 +115,6 @@ class RunningNode:
         self.process.wait()
         if self.process.stdout:
             self.process.stdout.close()
-
-    def freeze(self) -> None:
-        """Sends SIGSTOP, and returns when all threads have stopped. On a busy machine, they could still answer."""
-        self.process.send_signal(signal.SIGSTOP)
-        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def is_ready(self) -> bool:
         return requests.get(f"{self.health_url}/readyz", timeout=10).ok

@@ -19,6 +19,7 @@ from pymemcache.exceptions import MemcacheServerError
 
 from tests.compat.redis.comparison import empty
 from tests.support.cluster import cluster
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import program, run
 from tests.support.resp import Client, Servers, connected, encode
@@ -61,7 +62,7 @@ def wait_for_warning(node: RunningNode, since: int, text: str) -> None:
 @contextmanager
 def paused(*nodes: RunningNode) -> Iterator[None]:
     for node in nodes:
-        node.freeze()
+        freeze(node)
     try:
         wait_until(lambda: all(") T " in Path(f"/proc/{node.process.pid}/stat").read_text() for node in nodes))
         yield

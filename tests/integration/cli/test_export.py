@@ -14,6 +14,7 @@ from pymemcache.client.base import Client as Memcached
 from gossip.client import Client
 from tests.support.cluster import cluster
 from tests.support.commands import COMMAND, run_command
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.releases import check_out
 
@@ -230,7 +231,7 @@ def test_both_commands_need_the_token(import_file, tmp_path):
 
 def test_import_is_complete_but_fails_if_a_peer_does_not_ack(import_file):
     with cluster([[], []]) as (target, peer):
-        peer.freeze()
+        freeze(peer)
         status, output, errors = import_file(export_of(*numbered(1500)), "--wait=1", "--timeout=0.2", target=target)
         assert (status, output) == (1, b"imported 1,500 keys\n")
         assert errors.startswith("gossipcar: too few peers acked the keys in time")

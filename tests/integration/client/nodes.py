@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tests.support.cluster import peers_flag
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode
 
 
 def stop(node: RunningNode) -> None:
     """Let a node hang: it accepts connections, but answers nothing until it gets SIGCONT."""
-    node.freeze()
+    freeze(node)
     os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
 
 

@@ -15,6 +15,7 @@ from typing import TypeVar
 import pytest
 
 from gossip.client import AsyncClient, Client, ConditionFailed, NotConfirmed, Watch
+from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
 T = TypeVar("T")
@@ -106,7 +107,7 @@ def test_forked_copy_follows_the_map(client: Client) -> None:
 def test_forked_copy_is_stale_until_it_follows_the_map(node: RunningNode, client: Client) -> None:
     client.put("flags/a", "old")
     with client.follow("flags/") as flags:
-        node.freeze()
+        freeze(node)
         try:
             assert forked(lambda: (flags["flags/a"], flags.stale)) == (b"old", True)
             assert flags.stale is False

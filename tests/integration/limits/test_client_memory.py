@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import cluster
+from tests.support.freezing import freeze
 from tests.support.hostile.attack import (
     MAX_MIB,
     SERVED,
@@ -110,7 +111,7 @@ def test_large_commands_wait_for_a_peer_that_hangs(nodes: list[RunningNode], att
     """The messages for the peer must not pile up meanwhile."""
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
     with attack:
-        nodes[1].freeze()
+        freeze(nodes[1])
         concurrently(9, lambda: send(nodes[0].redis_port, command))
         nodes[1].process.send_signal(signal.SIGCONT)
 

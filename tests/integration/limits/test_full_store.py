@@ -7,6 +7,7 @@ import time
 import pytest
 import requests
 
+from tests.support.freezing import freeze
 from tests.support.hostile import messages
 from tests.support.hostile.attack import memory_mib, status_of
 from tests.support.hostile.ports import post
@@ -36,7 +37,7 @@ def test_nodes_that_filled_up_separately_converge() -> None:
     flags = (*SMALL, f"--peers=127.0.0.1:{ports[0]},127.0.0.1:{ports[1]}")
     with RunningNode(*flags, peer_port=ports[0]) as one:
         fill(one, "one")
-        one.freeze()  # otherwise it may sync before the other node is full
+        freeze(one)  # otherwise it may sync before the other node is full
         with RunningNode(*SMALL, peer_port=ports[1]) as two:
             fill(two, "two")
             one.process.send_signal(signal.SIGCONT)

@@ -13,6 +13,7 @@ import pytest
 import requests
 
 from tests.support.cluster import cluster, have_equal_stores, peers_flag
+from tests.support.freezing import freeze
 from tests.support.margins import assert_below
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.probes import page_faults, peak_memory, resident
@@ -122,7 +123,7 @@ def test_replaced_values_do_not_pile_up_for_a_paused_peer():
     with cluster([FLAGS] * 2) as (node, paused):
         idle_bytes = resident(node.process.pid)
         http_put_and_wait(node, "k0")
-        paused.freeze()
+        freeze(paused)
         with ThreadPoolExecutor(30) as pool:
             list(pool.map(lambda _: requests.put(f"{node.url}/map/k0?wait=1&timeout=1", BINARY), range(30)))
         assert_below((peak_memory(node.process.pid) - idle_bytes) / MIB - 8, 128, "MiB besides the entries")

@@ -10,6 +10,7 @@ import requests
 
 from tests.support.cluster import are_in_sync, start_node
 from tests.support.fakes import receive_all
+from tests.support.freezing import freeze
 from tests.support.inspector import GARBAGE_SIGNAL, PYTHON_FLAGS
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -103,7 +104,7 @@ def test_clients_and_peers_that_fail(nodes: list[RunningNode]) -> None:
             client.shutdown(socket.SHUT_WR)
             receive_all(client)
     for peer in peers:
-        peer.freeze()
+        freeze(peer)
         with connected(node.redis_port) as client:
             assert client.pipeline([("SET", "a", 1), ("WAIT", 1, 1500), ("INCR", "a")]) == ["+OK", 0, 2]
         peer.process.send_signal(signal.SIGCONT)

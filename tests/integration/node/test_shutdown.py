@@ -14,6 +14,7 @@ import pytest
 import requests
 
 from tests.support.cluster import cluster, peers_flag
+from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 
@@ -30,7 +31,7 @@ def busy_node(paused_peer: RunningNode) -> Iterator[RunningNode]:
     """A node whose shutdown takes until its peer answers."""
     with RunningNode(peers_flag([paused_peer.peer_port]), "--gossip-interval=3600") as node:
         wait_until(lambda: requests.get(f"{node.peer_url}/readyz", timeout=5).status_code == 200)
-        paused_peer.freeze()
+        freeze(paused_peer)
         yield node
 
 

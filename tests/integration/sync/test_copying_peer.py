@@ -6,6 +6,7 @@ import pytest
 import requests
 
 from tests.support.cluster import peers_flag
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
@@ -48,7 +49,7 @@ def write(node, wait, timeout=30):
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_writes_and_reservations_do_not_wait_for_it(start, replicas):
     old, new = start(replicas)
-    new.freeze()
+    freeze(new)
     assert write(old, "all") == (204, replicas - 1)
     with connected(old.redis_port) as redis:
         assert [redis.ask("SET", "lock", 1, "NX"), redis.ask("INCR", "count")] == ["+OK", 1]
@@ -62,5 +63,5 @@ def test_majority_and_numbers_ask_it_if_they_need_it(start):
     with connected(old.redis_port) as redis:
         wait_until(lambda: redis.ask("SET", "key-0", "", "XX") == "+OK", what="a majority")
     assert [write(old, "majority"), write(old, 1)] == [(204, 1), (204, 1)]
-    new.freeze()
+    freeze(new)
     assert write(old, "majority", timeout=0.2) == (202, 0)

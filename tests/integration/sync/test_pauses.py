@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 import requests
 
 from tests.support.cluster import cluster
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client, connected
 
@@ -42,7 +43,7 @@ def writer_and_paused_node() -> Iterator[tuple[RunningNode, Client, RunningNode,
             wait_until(lambda node=node: requests.get(f"{node.health_url}/readyz", timeout=10).ok, what="readiness")
         wait_until(lambda: put_for_all(nodes[0], "count", b"1")[1] == "2", what="acks of both peers")
         assert at_paused.ask("GET", "count") == b"1"
-        nodes[2].freeze()
+        freeze(nodes[2])
         yield nodes[0], at_writer, nodes[2], at_paused
 
 
@@ -74,7 +75,7 @@ def test_reads_that_queued_up_during_a_pause_see_the_writes_that_it_missed() -> 
         for request, client in clients.items():  # from now on, the HTTP route is cached
             client.sendall(request)
             assert b"old" in client.recv(1000)
-        paused.freeze()
+        freeze(paused)
         wait_until(lambda: put_for_all(writer, "probe", b"") == (204, "1"), what="writes without the paused node")
         assert put_for_all(writer, "session", b"new", timeout=20) == (204, "1")
         for request, client in clients.items():
@@ -91,7 +92,7 @@ def test_paused_node_whose_peer_hangs_stays_ready_and_serves_what_it_has() -> No
         assert node.put("session", b"old") == 201
         wait_until(lambda: node.get("session"), what="the end of the bootstrap")
         for each in nodes:
-            each.freeze()
+            freeze(each)
         time.sleep(1.5)  # the pause itself
         node.process.send_signal(signal.SIGCONT)
         assert requests.get(f"{node.health_url}/readyz", timeout=10).status_code == 200

@@ -9,6 +9,7 @@ import requests
 
 from tests.support.clock import SteppedClock
 from tests.support.cluster import BackgroundWrites, cluster, have_equal_stores, peers_flag
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 
@@ -40,7 +41,7 @@ def test_nodes_stay_in_sync_during_writes(is_full_run: bool) -> None:
 def test_paused_peer_is_out_of_sync_until_it_runs_again() -> None:
     with cluster([[]] * 3) as (node, _, paused):
         wait_until(lambda: counts(node) == (2, 0), 60)
-        paused.freeze()
+        freeze(paused)
         wait_until(lambda: counts(node) == (1, 1), 60)
         assert f"127.0.0.1:{paused.peer_port}" in report(node)["noAnswer"]
         paused.process.send_signal(signal.SIGCONT)
