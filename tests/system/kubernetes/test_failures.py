@@ -15,12 +15,12 @@ from pathlib import Path
 for process in Path("/proc").glob("[0-9]*"):
     try:
         environ = (process / "environ").read_bytes().split(b"\\0")
-        if b"MY_POD_NAME={pod}" in environ:
+        if b"HOSTNAME={pod}" in environ and b"BOOTSTRAP_POLICY=strict" in environ:
             os.kill(int(process.name), signal.SIGKILL)
     except OSError:
         pass
 """
-"""Kills the Gossipcar process of a pod. It runs beside all processes of the machine."""
+"""Kills the Gossipcar process of a pod, found by a variable that only the sidecar has. It sees all of the machine."""
 
 
 def kill_sidecar(application: Application, pod: str, machine: str) -> None:
