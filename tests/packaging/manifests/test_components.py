@@ -123,7 +123,7 @@ def test_daemon_set_in_the_host_network_starts_with_the_patch_of_the_docs(tmp_pa
 
 
 def test_command_of_the_docs_counts_the_workloads_with_a_sidecar(tmp_path: Path) -> None:
-    (command,) = re.findall(r"^kubectl (kustomize .*)$", KUSTOMIZE_PAGE, re.MULTILINE)
+    (command,) = re.findall(r"^\$ kubectl (kustomize .*)$", KUSTOMIZE_PAGE, re.MULTILINE)
     own = [workload("Deployment", LABEL), workload("CronJob", LABEL), workload("Job")]
     render_with(tmp_path, COMPONENTS, own, "labels: [{pairs: {gossipcar: sidecar}}]\n")
     shell = ["sh", "-c", f'"$0" {command}', kubectl_or_skip()]
@@ -253,7 +253,7 @@ def test_tls_leaves_the_applications_scrape_port_alone(tmp_path):
 def test_argo_rollout_stays_as_it_is_and_the_manual_says_so(tmp_path):
     rollout = workload("Deployment", LABEL) | {"apiVersion": "argoproj.io/v1alpha1", "kind": "Rollout"}
     assert render_with(tmp_path, ["all-workloads", *COMPONENTS], [rollout]) == [rollout]
-    assert "an Argo `Rollout` gets no sidecar" in KUSTOMIZE_PAGE
+    assert "An Argo `Rollout` gets no sidecar" in KUSTOMIZE_PAGE
 
 
 def test_remedies_of_the_manual_keep_the_order_of_containers_and_variables(tmp_path):
