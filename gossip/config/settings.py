@@ -172,6 +172,30 @@ def _parse_peers(text: str) -> tuple[Address, ...]:
     return tuple(found.values())
 
 
+class _Mistake(ValueError):
+    """A setting's text has a known mistake. The message says what to write instead."""
+
+
+def _parse_prefixes(text: str) -> tuple[str, ...]:
+    """Parses a list of key prefixes. Spaces don't separate them: half a prefix would match more keys than meant."""
+    prefixes = {item.strip(_PADDING) for item in re.split("[,\r\n]", text)} - {""}
+    return tuple(map(_check_prefix, sorted(prefixes)))
+
+
+def _check_prefix(prefix: str) -> str:
+    if not prefix.isprintable() or _split_list(prefix) != [prefix] or prefix.startswith("["):
+        raise ValueError(prefix)
+    literal = prefix.partition("*")[0]
+    if in_first_database := re.fullmatch("db0(?::(.*))?", literal):
+        advice = in_first_database[1] or "how your cache's keys begin, or move the cache to database 1 and write db1:"
+        raise _Mistake(f"the keys of database 0 have no prefix db0:, so write {advice}")
+    if (database := re.fullmatch("(?i)db([1-9]|1[0-5]):?", literal)) and literal != f"db{database[1]}:":
+        raise _Mistake(f"for database {database[1]}, write db{database[1]}:")
+    if literal != prefix:
+        raise _Mistake(f"a prefix has no wildcards, so write {literal or 'how the keys begin, such as cache/'}")
+    return prefix
+
+
 def _parse_peer_count(text: str) -> str:
     if not PEER_COUNT.fullmatch(text.lower()):
         raise ValueError(text)
@@ -199,6 +223,7 @@ _LISTEN_HOSTS = ValueType(
 _HOST_NAMES = ValueType("names", "host names, separated by commas, or *", _parse_host_names)
 _ORIGINS = ValueType("origins", "origins such as https://app.example:8443, separated by commas", _parse_origins)
 _PEERS = ValueType("addresses", "host:port or host, separated by commas, IPv6 in brackets", _parse_peers)
+_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as db1:,cache/", _parse_prefixes)
 _DNS_NAME = ValueType("DNS name", "one DNS name without port; IP addresses belong in PEERS", _parse_dns_name)
 _IP = ValueType("address", "one IP address", lambda text: _to_ip(text) if text else "")
 _PEER_COUNT = ValueType("peers", "a number of peers, majority or all", _parse_peer_count)
@@ -336,6 +361,8 @@ class Settings:
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
         "Which values of Redis clients a full map evicts: those with a TTL (volatile-lru), or all (allkeys-lru)")
+    cache_prefixes: tuple[str, ...] = _setting("", _PREFIXES,
+        "Keys that can be computed again: a full map evicts these, and no other values of Redis or HTTP clients")
     # Entries further ahead are refused, because one broken clock could block a key for years.
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
@@ -465,7 +492,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         default = f"; default: {setting.default}" if setting.default else ""
         text = f"{setting.description} ({setting.type.summary}{default})"
         unit = setting.type.unit.upper().replace(" ", "_")
-        action = _AddToList if setting.type is _PEERS else "store"
+        action = _AddToList if setting.type in (_PEERS, _PREFIXES) else "store"
         group.add_argument(setting.flag, action=action, metavar=unit, help=text.replace("%", "%%"))
 
 
@@ -501,14 +528,15 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
             sources[setting.field] = ENVIRONMENT if flag is None else FLAGS
         try:
             values[setting.field] = setting.type.parse(text or setting.default)
-        except (LookupError, OverflowError, ValueError):
+        except (LookupError, OverflowError, ValueError) as error:
             if setting.type is _FILE:
                 name = setting.name if flag is None else setting.flag
                 raise SettingError(f"{name} is not allowed: {PATH_NOT_CONTENT}") from None
             line = _first_line(written)
             in_environment = f"{setting.name}={line if line.isprintable() else repr(line)}"
             shown = in_environment if flag is None else f"{setting.flag} {line!r}"
-            raise SettingError(f"{shown} is not allowed: give {setting.type.allowed}") from None
+            advice = error if isinstance(error, _Mistake) else f"give {setting.type.allowed}"
+            raise SettingError(f"{shown} is not allowed: {advice}") from None
     default_port = values["peer_port"] or DEFAULT_PEER_PORT
     values["peers"] = tuple(Address(host, port or default_port) for host, port in values["peers"])
     values["my_pod_name"] = values["my_pod_name"] or socket.gethostname()
@@ -516,6 +544,7 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     values["cluster_name"] = values["cluster_name"] or values["service_dns_name"] or "gossipcar"
     settings = Settings(**values, sources=sources, ignored=ignored)
     _check_limits(settings)
+    _check_eviction(settings)
     _check_ports(settings)
     return settings
 
@@ -542,6 +571,15 @@ def _check_limits(settings: Settings) -> None:
     if "max_value_bytes" in settings.explicit and settings.max_value_bytes > settings.max_store_bytes:
         shown = f"MAX_VALUE_BYTES={settings.max_value_bytes}"
         raise SettingError(f"{shown} is not allowed: give at most MAX_STORE_BYTES, {settings.max_store_bytes} bytes")
+
+
+def _check_eviction(settings: Settings) -> None:
+    """Raises SettingError if CACHE_PREFIXES and EVICTION_POLICY contradict each other."""
+    if settings.cache_prefixes and settings.eviction_policy == "allkeys-lru":
+        raise SettingError(
+            "EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, which protects the other keys from "
+            "eviction: remove EVICTION_POLICY"
+        )
 
 
 def _check_ports(settings: Settings) -> None:

@@ -14,6 +14,7 @@ from gossip.store.entries.attributes import (
     is_persistent,
     replace_expiry,
     replace_lease_flags,
+    to_http_cache_entry,
 )
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING, ValueType
@@ -79,6 +80,10 @@ def attributes_like(
 
     Attributes that describe the history of the entry's key are left behind.
     """
+    if entry.is_http_cache_entry:
+        return to_http_cache_entry(
+            make_attributes(expires_at, content_type=entry.content_type, lease_flags=lease_flags)
+        )
     return make_attributes(
         expires_at,
         evictable=entry.is_evictable,

@@ -4,7 +4,8 @@ Nodes can't just read old entries by the new policy: nodes that differ would evi
 would be below the eviction watermark at once. So a conversion is a replicated revision, and counts as a use.
 
 The *announcement* is an internal entry. Nodes with `allkeys-lru` keep writing their policy's name into it, as a
-heartbeat. A node with `volatile-lru` writes its own there once it has converted the map back.
+heartbeat. A node with `volatile-lru` writes its own there once it has converted the map back. It converts each
+value to the policy of its key, so cache keys stay evictable.
 
 Invariants:
 
@@ -32,7 +33,7 @@ from gossip.keyspace.effect import ATOMIC, READ
 from gossip.keyspace.executor import Client, Executor
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, SCAN_CURSORS, Keyspace
 from gossip.keyspace.pending import Pending
-from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES
+from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, policy_by_key
 from gossip.keyspace.write_record import WriteRecord
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, WriteId
@@ -65,6 +66,7 @@ class Converter:
         """Call this while the store is empty. `executor` is the node's, and `record` is a new one."""
         self._store = store
         self._policy = POLICIES[store.eviction_policy]
+        self._policy_of = policy_by_key(store.eviction_policy, store.cache_prefixes)
         self._executor = executor.for_client(Client(MAJORITY, record, on_missing_acks=lambda *_: None))
         self._silence_ticks = max(MIN_SILENT_TICKS, math.ceil(SILENT_ROUNDS * gossip_interval))
         self._heartbeat: WriteId | None = None
@@ -164,7 +166,7 @@ class Converter:
         """Yields those of the keys whose values need converting, in batches."""
         keyspace, batch, size = self._executor.replica_for(READ), [], 0
         for key in keys:
-            if (entry := keyspace.peek(key)) and self._policy.must_convert(entry):
+            if (entry := keyspace.peek(key)) and self._policy_of(key).must_convert(entry):
                 batch.append(key)
                 size += len(key) + len(entry.value or b"")
                 if size >= _BATCH_BYTES:
@@ -187,8 +189,9 @@ class Converter:
 
 def _convert_on(keys: Iterable[bytes], draft: Keyspace) -> None:
     for key in keys:
-        if (entry := draft.peek(key)) and draft.policy.must_convert(entry):
-            draft.change_attributes(key, draft.policy.converted)
+        policy = draft.policy_of(key)
+        if (entry := draft.peek(key)) and policy.must_convert(entry):
+            draft.change_attributes(key, policy.converted)
 
 
 def _slices(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

@@ -66,6 +66,7 @@ class Store:
         limits: StoreLimits | None = None,
         seeded_keys: Collection[bytes] = (),
         eviction_policy: str = "volatile-lru",
+        cache_prefixes: tuple[bytes, ...] = (),
     ) -> None:
         """`seeded_keys` have a seed at each starting node, so their tombstones are kept forever."""
         # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
@@ -74,6 +75,8 @@ class Store:
         self.lock, self.read_mutex, self.outbox = table.lock, table.read_mutex, table.outbox
         self.eviction_policy = eviction_policy
         """The setting EVICTION_POLICY, by which the keyspace marks values. The store evicts whatever is marked."""
+        self.cache_prefixes = cache_prefixes
+        """The setting CACHE_PREFIXES, which replaces `eviction_policy` unless it is empty."""
         self._near_value_bytes = near_limit.WARN_FROM * table.limits.value_bytes
         """The size from which a value is near its limit. Comparing with it spares small writes a function call."""
         self.draining = False
@@ -177,7 +180,7 @@ class Store:
         self._lru.reads.add(key)
 
     def is_flushable(self, key: bytes) -> bool:
-        """Returns whether a memcached or Redis client wrote the key's value, so that their flush commands delete it."""
+        """Returns whether the key's value is a cache entry or a Redis client's, so that a flush deletes it."""
         entry = self._table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True

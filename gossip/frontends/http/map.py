@@ -167,7 +167,8 @@ def write_key(services: ApiServices, request: Request) -> Response:
         return _write(services, request, keys[0], parameters)
     if services.store.draining:
         raise StoreDraining
-    created = services.executor.replica_for(OVERWRITE).put(keys[0], request.body)[1]
+    key, keyspace = keys[0], services.executor.replica_for(OVERWRITE)
+    _, created = keyspace.put(key, request.body, keyspace.policy_of(key).for_http())
     return _CREATED if created else _OVERWRITTEN
 
 
@@ -205,6 +206,8 @@ def write_many(services: ApiServices, request: Request) -> Response:
     near_limit.note(Limit.COMMAND_SIZE, len(items), MAX_ITEMS)
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
+    policy_of = write.replica.policy_of
+    marked = {key: (value, policy_of(key).for_http(attributes)) for key, (value, attributes) in items.items()}
 
     def respond(created: int) -> Response:
         # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
@@ -212,7 +215,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
         return json_response({"created": created, "overwritten": len(items) - created})
 
     services.ignored_input.note("POST /map", problems)
-    response = write.run(lambda keyspace: keyspace.put_all(items, condition), items, respond)
+    response = write.run(lambda keyspace: keyspace.put_all(marked, condition), items, respond)
     return response.map_final(partial(with_warnings, problems)) if problems else response
 
 
@@ -270,7 +273,7 @@ def _write(
     if not (request.has_body and request.body):
         _refuse_update(parameters)
     value = request.body
-    attributes = parse_attributes(store, parameters, content_type)
+    attributes = write.replica.policy_of(key).for_http(parse_attributes(store, parameters, content_type))
 
     def respond(written: tuple[Entry, bool]) -> Response:
         if write.waits:

@@ -31,7 +31,7 @@ from gossip.keyspace.attributes import (
 )
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
-from gossip.keyspace.policy import POLICIES, VOLATILE_LRU
+from gossip.keyspace.policy import VOLATILE_LRU, PolicyOf
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
@@ -100,14 +100,15 @@ def _write_record(out: io.BytesIO, keyspace: Keyspace, key: bytes, entry: Entry)
 
     The value is in Base64 if it is not UTF-8, or if JSON's escapes would more than double its size.
     """
-    entry = entry._replace(attributes=VOLATILE_LRU.converted(entry))  # the importing node applies its own policy
+    is_flushable = not entry.is_http_cache_entry and (entry.is_evictable or keyspace.is_flushable(key))
+    entry = entry._replace(attributes=VOLATILE_LRU.applied_to(entry))  # the importing node applies its own policy
     attributes = {
         "expiry": effective_expiry(entry),
         "contentType": entry.content_type.decode("latin-1"),
         "flags": entry.client_flags,
         "leaseFlags": entry.lease_flags,
         "evictable": entry.is_evictable,
-        "flushable": entry.is_evictable or keyspace.is_flushable(key),
+        "flushable": is_flushable,
         "counter": keyspace.is_counter(key),
     }
     value, metadata = entry.value or b"", {name: content for name, content in attributes.items() if content}
@@ -132,7 +133,7 @@ def import_records(services: ApiServices, request: Request) -> Response:
     if not _LINE_NUMBER.fullmatch(first_line):
         raise HttpError(422, "line must be the number of the body's first line, for example line=1")
     with parse_lock:
-        records = _parse_records(services, request.body, int(first_line))
+        records = _parse_records(services, write.replica.policy_of, request.body, int(first_line))
     now = write.replica.now()
     live = [record for record in records if not 0 < record.item.expires_at <= now]
     expired = len(records) - len(live)
@@ -176,7 +177,7 @@ def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:
                 keyspace.add(record.key, 0)
 
 
-def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[_Record]:
+def _parse_records(services: ApiServices, policy_of: PolicyOf, body: bytes, first_line: int) -> list[_Record]:
     """Parses the JSON lines of an import, one per key, and skips blank lines.
 
     Raises HttpError with the number of the wrong line, counting the body's first line as `first_line`.
@@ -187,13 +188,13 @@ def _parse_records(services: ApiServices, body: bytes, first_line: int) -> list[
     for number, line in enumerate(io.BytesIO(body), first_line):
         try:
             if not line.isspace():
-                records.append(_parse_record(services, line))
+                records.append(_parse_record(services, policy_of, line))
         except HttpError as error:
             raise HttpError(error.response.status, f"line {number}: {error}") from None
     return records
 
 
-def _parse_record(services: ApiServices, line: bytes) -> _Record:
+def _parse_record(services: ApiServices, policy_of: PolicyOf, line: bytes) -> _Record:
     try:
         check_structure(line, max_items=1)
         content = parse_json(line)
@@ -218,7 +219,7 @@ def _parse_record(services: ApiServices, line: bytes) -> _Record:
         lease_flags=fields.get("leaseFlags", 0),
     )
     entry = Entry(stamp=0, origin=0, value=item.value, attributes=attributes)
-    value_type, attributes = entry.value_type, POLICIES[store.eviction_policy].converted(entry)
+    value_type, attributes = entry.value_type, policy_of(key).applied_to(entry)
     if not value_type.is_intact(item.value):
         raise HttpError(422, f"this {value_type.noun} is damaged; remove the line, or export again")
     return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))

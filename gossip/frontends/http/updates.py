@@ -4,16 +4,20 @@
 """
 
 import re
+from contextlib import suppress
 from functools import partial
 
+from gossip.clock import UnixMicros
 from gossip.frontends.http.formats.collections_json import max_collection_bytes
 from gossip.frontends.http.formats.conditions import write_condition
 from gossip.frontends.http.formats.encoding import JSON, etag, value_response
 from gossip.frontends.http.formats.parameters import has_parameter, parse_query, parse_seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
+from gossip.keyspace.attributes import Attributes, Item, with_expiry
 from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.policy import CACHED
 from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Request
@@ -21,6 +25,7 @@ from gossip.net.http.response import TEXT, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.entry import Entry
+from gossip.store.errors import StoreDraining
 from gossip.store.store import Condition
 
 _AMOUNT = re.compile(r"-?[0-9]{1,18}")
@@ -61,11 +66,22 @@ def add(services: ApiServices, request: Request, parameter: str, content_type: s
         return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
     return write.run(
-        lambda keyspace: keyspace.add(keys[0], int(amount), attributes, condition),
+        lambda keyspace: _add(keyspace, keys[0], int(amount), attributes, condition),
         keys,
         lambda total: Response(200, (b"%d\n" % total,), content_type),
         after_plain_wait=with_latest_total,
     )
+
+
+def _add(keyspace: Keyspace, key: bytes, amount: int, attributes: Attributes, condition: Condition | None) -> int:
+    total, policy = keyspace.add(key, amount, attributes, condition), keyspace.policy_of(key)
+    if policy.is_by_prefix:
+        keyspace.apply_policy(key)
+    # The shards of an evictable counter have no TTLs of their own, so `ttl` renews the whole counter.
+    if policy is CACHED and (expires_at := Item(b"", attributes).expires_at):
+        with suppress(StoreDraining):  # the increment is made, so the request must not fail
+            keyspace.change_attributes(key, partial(with_expiry, expires_at=expires_at))
+    return total
 
 
 def renew_value(services: ApiServices, request: Request) -> Response:
@@ -84,11 +100,17 @@ def renew(services: ApiServices, request: Request, parameter: str) -> Response:
         raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
     expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
     return write.run(
-        lambda keyspace: keyspace.set_expiry(keys[0], expiry, condition),
+        lambda keyspace: _renew(keyspace, keys[0], expiry, condition),
         keys,
         lambda entry: Response(204, headers=(("ETag", etag(entry)),)) if entry else ABSENT,
         SHOWS_VERSION,
     )
+
+
+def _renew(keyspace: Keyspace, key: bytes, expiry: UnixMicros, condition: Condition | None) -> Entry | None:
+    entry = keyspace.set_expiry(key, expiry, condition)
+    keyspace.apply_policy(key)
+    return entry
 
 
 def _response_bytes(entry: Entry | None) -> int:

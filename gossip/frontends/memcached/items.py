@@ -239,7 +239,7 @@ class Items:
             _check_cas(old, cas)
             value = (old.value or b"") + added if at_end else added + (old.value or b"")
             fits = len(value) < self._keyspace.max_value_bytes
-            return Item(value, attributes_like(old, old.expires_at)) if fits else None
+            return Item(value, attributes_like(self._under_policy(key, old), old.expires_at)) if fits else None
 
         return self._update(key, change, NOT_STORED)
 
@@ -280,7 +280,9 @@ class Items:
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
         """
         expires_at = self.expires_at(exptime)
-        touched = self._keyspace.change_attributes(key, lambda entry: with_expiry(entry, expires_at))
+        touched = self._keyspace.change_attributes(
+            key, lambda entry: with_expiry(self._under_policy(key, entry), expires_at)
+        )
         if touched is None:
             raise CommandError(NOT_FOUND)
         return touched
@@ -325,7 +327,7 @@ class Items:
                 return None
             _check_cas(old, cas)
             expires_at = old.expires_at if exptime is None else self.expires_at(exptime)
-            return Item(old.value or b"", attributes_like(old, expires_at, lease_flags=STALE))
+            return Item(old.value or b"", attributes_like(self._under_policy(key, old), expires_at, lease_flags=STALE))
 
         self._update(key, change, NOT_FOUND)
 
@@ -362,6 +364,9 @@ class Items:
     def flush(self) -> None:
         """Deletes all cache entries, the values that LRU may evict, as memcached's `flush_all` does."""
         self._keyspace.flush_cache()
+
+    def _under_policy(self, key: bytes, entry: Entry) -> Entry:
+        return self._keyspace.policy_of(key).for_memcached(entry)
 
     def _update(self, key: bytes, change: Callable[[Entry | None], Item | None], reply: bytes) -> Entry:
         """Writes the value and attributes that `change` computes from the key's old entry, and returns the new entry.

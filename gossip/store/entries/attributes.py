@@ -15,6 +15,7 @@ Invariants:
 
 import struct
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 
 from gossip.clock import UnixMicros
 
@@ -56,15 +57,13 @@ _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
 """Selects the header of the client flags, if they are the last attribute."""
 
 PERSISTENT = _ATTRIBUTE.pack(_PERSISTENT, 0)
-"""Marks a value that a Redis client wrote without a TTL. A flush deletes the value. It is evicted only if it has client
-flags as well, as under `allkeys-lru` (`gossip.keyspace.policy`)."""
+"""Marks a value that a Redis client wrote without a TTL, or under a protected key. A flush deletes the value. It is
+evicted only if it has client flags as well, as under `allkeys-lru` (`gossip.keyspace.policy`)."""
 _EVICTABLE_STRING = _FLAGS_HEAD + _FLAGS.pack(0) + PERSISTENT
 """The attributes that a plain SET writes under `allkeys-lru`, which need no decoding."""
 REBASES = _ATTRIBUTE.pack(_REBASES, 0)
 """An attribute of a shard whose node keeps its increments when the counter's TTL changes. Nodes of releases up to 0.5
 discard their increments then."""
-_ONLY_MARKERS = PERSISTENT, PERSISTENT + REBASES, REBASES
-"""The usual attributes of a value or a shard without a TTL, which need no decoding."""
 
 
 # Expiry and content type
@@ -116,6 +115,28 @@ def replace_flags(attributes: bytes, flags: int | None) -> bytes:
     return _join(others) + encode_attributes(flags=flags) + (PERSISTENT if is_persistent(attributes) else b"")
 
 
+def to_http_cache_entry(attributes: bytes) -> bytes:
+    """Returns the attributes of an HTTP client's value as those of a cache entry.
+
+    Its content type, even an empty one, follows the client flags. All other cache entries have it before them, or not
+    at all.
+    """
+    others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _CONTENT_TYPE]
+    return _join([*others, (_CACHE, _FLAGS.pack(0)), (_CONTENT_TYPE, content_type_of(attributes))])
+
+
+def is_http_cache_entry(attributes: bytes) -> bool:
+    """Returns whether the attributes come from `to_http_cache_entry`."""
+    if new_cache_entry_expiry(attributes):  # fast path, for the TTL changes of sessions
+        return False
+    return (_CACHE, _CONTENT_TYPE) in pairwise(tag for tag, _ in _decode_attributes(attributes))
+
+
+def from_http_cache_entry(attributes: bytes) -> bytes:
+    """Returns the attributes from before `to_http_cache_entry`."""
+    return _join(item for item in _decode_attributes(replace_flags(attributes, None)) if item != (_CONTENT_TYPE, b""))
+
+
 def is_persistent(attributes: bytes) -> bool:
     """Returns whether the attributes include `PERSISTENT`."""
     return attributes in (PERSISTENT, _EVICTABLE_STRING) or (
@@ -124,7 +145,7 @@ def is_persistent(attributes: bytes) -> bool:
 
 
 def is_flushable(attributes: bytes) -> bool:
-    """Returns whether a memcached or Redis client wrote the value, so that their flush commands delete it."""
+    """Returns whether the value is a cache entry or a Redis client's, so that the flush commands delete it."""
     return attributes == PERSISTENT or any(tag in (_CACHE, _PERSISTENT) for tag, _ in _decode_attributes(attributes))
 
 
@@ -174,7 +195,7 @@ def _cache_content(attributes: bytes) -> bytes:
     """Returns a cache entry's client flags and optional last use; empty for other entries."""
     start = EXPIRY_BYTES if attributes.startswith(_EXPIRY_HEAD) else 0
     left = len(attributes) - start
-    if not left or attributes in _ONLY_MARKERS:
+    if left < _FLAGS_BYTES:
         return b""
     if attributes.startswith(_CACHE_HEADS, start) and left == _ATTRIBUTE.size + attributes[start + _ATTRIBUTE.size - 1]:
         return attributes[start + _ATTRIBUTE.size :]

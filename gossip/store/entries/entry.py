@@ -22,6 +22,7 @@ from gossip.store.entries.attributes import (
     expiry_of,
     flags_of,
     is_flushable,
+    is_http_cache_entry,
     last_use_of,
     lease_flags_of,
     new_cache_entry_expiry,
@@ -107,8 +108,13 @@ class Entry(NamedTuple):
         return flags_of(self.attributes) is not None
 
     @property
+    def is_http_cache_entry(self) -> bool:
+        """Whether this is a cache entry that an HTTP client wrote."""
+        return is_http_cache_entry(self.attributes)
+
+    @property
     def is_flushable(self) -> bool:
-        """Whether a memcached or Redis client wrote the value. For a counter, ask the keyspace."""
+        """Whether the value is a cache entry or a Redis client's. For a counter, ask the keyspace."""
         return is_flushable(self.attributes)
 
     @property

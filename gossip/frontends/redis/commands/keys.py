@@ -100,14 +100,13 @@ def copy(database: Database, source: bytes, destination: bytes, *options: bytes)
 
 
 def _write_copy(database: Database, source: bytes, entry: Entry, destination: bytes) -> None:
-    """Writes the `entry` of `source` under another key, where it expires, is evicted and is flushed in the same way.
+    """Writes the `entry` of `source` under another key, with the same TTL, and the eviction policy of that key.
 
     The copy of a counter is a string with its total.
     """
-    attributes = attributes_like(
-        entry, entry.expires_at, flushable=database.keyspace.is_flushable(database.key(source))
-    )
-    database.keyspace.put(database.key(destination), entry.value or b"", attributes)
+    keyspace, key = database.keyspace, database.key(destination)
+    attributes = attributes_like(entry, entry.expires_at, flushable=keyspace.is_flushable(database.key(source)))
+    keyspace.put(key, entry.value or b"", keyspace.policy_of(key).applied_to(entry._replace(attributes=attributes)))
 
 
 # Listing
@@ -162,7 +161,7 @@ def _names(database: Database, found: Iterable[bytes]) -> list[bytes]:
 def flushdb(database: Database, *options: bytes) -> Reply:
     """FLUSHDB: deletes the values that Redis and memcached clients wrote to the database.
 
-    Values written over HTTP, such as feature flags, are kept.
+    Values written over HTTP, such as feature flags, are kept, unless they are cache entries.
     """
     _check_flush(options)
     database.keyspace.flush(database.matching())

@@ -1,8 +1,8 @@
 """Deletes the values that a write was meant to replace, if the write is refused because a value is too long.
 
-Caches often ignore a failed write, and would then serve the old value for good. Only `allkeys-lru` allows the delete:
-there, clients must expect each value to vanish at any time. For the same reason, the delete happens at once in a
-transaction, too, which the refusal aborts.
+Caches often ignore a failed write, and would then serve the old value for good. Only cache keys and `allkeys-lru`
+allow the delete: there, clients must expect each value to vanish at any time. For the same reason, the delete happens
+at once in a transaction, too, which the refusal aborts.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ def discard_outdated(database: Database, executor: Executor, command: OversizedC
     def delete(keyspace: Keyspace) -> None:
         keyspace.delete(outdated_keys(database, command.name, command.args))
 
-    if database.keyspace.policy.evicts_all and _overwritten(command.name.upper(), command.args):
+    if _disposable_names(database, command.name, command.args):
         with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can mend
             executor.run(delete, (), READ_WRITE, is_slow=len(command.args) > MAX_SHORT_WRITES)
 
@@ -30,10 +30,14 @@ def discard_outdated(database: Database, executor: Executor, command: OversizedC
 def outdated_keys(database: Database, command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
     """Returns the map's keys to delete after a refused command, whose too long `args` are None. Raises Unsupported.
 
-    There are none under `volatile-lru`. The values of HTTP clients stay, because they are never evicted.
+    The values of HTTP clients stay, unless they are cache entries.
     """
-    names = _overwritten(command.upper(), args) if database.keyspace.policy.evicts_all else []
-    return [*filter(database.keyspace.is_flushable, database.keys(names))]
+    return [*filter(database.keyspace.is_flushable, database.keys(_disposable_names(database, command, args)))]
+
+
+def _disposable_names(database: Database, command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
+    names = _overwritten(command.upper(), args)
+    return [name for name in names if database.keyspace.policy_of(database.prefix + name).evicts_all]
 
 
 def _overwritten(command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
