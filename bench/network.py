@@ -2,11 +2,12 @@
 
 Three nodes have a peer secret, and Redis has no replicas. Relays add the same latency to the links between the nodes
 and to the link to Redis. One redis-py client sends a request at a time, with 300-byte values; the requests, the servers
-and the round trips take turns. Each figure is a median.
+and the round trips take turns. Each figure is a median. CACHE_PREFIXES covers only the keys of the cache miss.
 
 The relays share the cores with the servers. That can count against the sidecar, whose writes pass two relays at once.
 """
 
+import itertools
 import math
 import random
 import shutil
@@ -31,6 +32,7 @@ NODES = 3
 VALUE = b"v" * 300
 TTL_SECONDS = 3600
 KEYS = [f"session:{number}" for number in range(1000)]
+NEW_CACHE_KEYS = (f"cache:{number}" for number in itertools.count())
 MANY_READS = 20
 PAUSE_SECONDS = 0.005
 """The time before each request, in which the servers finish the previous request's work and fall idle."""
@@ -50,12 +52,20 @@ def write(client: "Redis", key: str) -> None:
     client.set(key, VALUE, ex=TTL_SECONDS)
 
 
+def miss_and_fill(client: "Redis") -> None:
+    key = next(NEW_CACHE_KEYS)
+    if client.get(key) is not None:
+        raise BadReply("GET returned a value for a new key")
+    write(client, key)
+
+
 PAGE = f"{MANY_READS} reads, one by one, and a write"
 SESSION = "a session's read and write"
 PLAIN_WRITE = "one write"
 ATOMIC_WRITE = "a rate limit's `INCR`"
 REQUESTS: dict[str, Callable[["Redis", list[str]], object]] = {
     "one read": lambda client, keys: read(client, keys[:1]),
+    "a cache miss and its fill": lambda client, _: miss_and_fill(client),
     PAGE: lambda client, keys: (read(client, keys), write(client, keys[0])),
     f"{MANY_READS} reads in one `MGET`, and a write": lambda client, keys: (
         read_at_once(client, keys),
@@ -168,7 +178,7 @@ def main(arguments: list[str]) -> None:
     with ExitStack() as stack:
         relays = stack.enter_context(Relays())
         redis_port = relays.start(stack.enter_context(servers.redis(replicas=0)).ports["redis"][0])
-        cluster = stack.enter_context(servers.cluster(NODES, route=relays.start))
+        cluster = stack.enter_context(servers.cluster(NODES, "--cache-prefixes=cache:", route=relays.start))
         sidecar = stack.enter_context(Redis("127.0.0.1", cluster.ports["redis"][0]))
         redis = stack.enter_context(Redis("127.0.0.1", redis_port))
         for client in (sidecar, redis):

@@ -41,7 +41,7 @@ class WriteRecord:
         self._replicate = replicate
         self._count_peers = count_peers
         self.count = 0
-        """Number of writes so far. Comparing it before and after a command shows whether the command wrote."""
+        """Number of writes so far, without fills. If a command changes it, the command's reply may need acks."""
         self._pending: dict[bytes, None] = {}
         """Keys that the client has written, until it is decided whether the client waits for their acks."""
         self._claimed: dict[bytes, None] = {}
@@ -61,6 +61,15 @@ class WriteRecord:
         self.count += 1
         for key in keys:
             self._pending[key] = None
+
+    def waive_acks(self, key: bytes, earlier_count: int) -> None:
+        """Leaves the latest write, of `key`, to the background push, so that only Redis' WAIT waits for its acks.
+
+        `earlier_count` is the `count` from before that write.
+        """
+        self.count = earlier_count
+        self._pending.pop(key, None)
+        self.add_unacked((key,))
 
     def claim(self) -> None:
         """Takes the client's writes so far out of the outbox, the queue of background pushes to peers.

@@ -169,6 +169,11 @@ class Outbox:
         """Whether there is a backlog, as during a bulk load."""
         return bool(self._full_batches)
 
+    @property
+    def backlog_keys(self) -> int:
+        """An upper bound for the number of keys in the backlog."""
+        return len(self._full_batches) * BATCH_KEYS
+
     def __iter__(self) -> Iterator[bytes]:
         """Yields all keys that wait for replication now, latest batch first."""
         with self._lock:

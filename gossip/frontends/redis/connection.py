@@ -124,10 +124,11 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if key := parse_get(packet):
             return "get", strings.get, (database, key), key
         if args := parse_set(packet):
+            overwrite, key = self._executor.overwrite, database.prefix + args[0]
             if len(args) == 3:
-                return "setex", strings.setex, (database, *args), args[0]
+                return "setex", overwrite, (key, strings.setex, (database, *args)), args[0]
             if len(args) == 2 or args[2] in _TTL_OPTIONS:
-                return "set", strings.set_, (database, *args), args[0]
+                return "set", overwrite, (key, strings.set_, (database, *args)), args[0]
         return None
 
     def _look_up(self, request: Request) -> tuple[CommandSpec, Args]:

@@ -1,0 +1,295 @@
+"""CACHE_PREFIXES over all protocols: which values are evictable, also after the setting has changed, and the fills."""
+
+import json
+from contextlib import ExitStack
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.keyspace import executor
+from gossip.store.table import StoreLimits
+from tests.unit.frontends.http.api import Api, outcome
+from tests.unit.frontends.memcached.serving import Memcached
+from tests.unit.frontends.redis.serving import Redis
+from tests.unit.keyspace.cluster import Cluster
+from tests.unit.keyspace.protocols import FULL, OK, PROTOCOLS, client_of
+
+PREFIXES = (b"cache/", b"db1:")
+SETTINGS = {
+    "cached": {"cache_prefixes": PREFIXES},
+    "protected": {"cache_prefixes": (b"other/",)},
+    "unset": {},
+    "allkeys-lru": {"eviction_policy": "allkeys-lru"},
+}
+"""The options of a node, by what they mean for the keys that begin with `cache/`."""
+
+
+class Pod(ExitStack):
+    """A node with a client for each protocol."""
+
+    def __init__(self, api, wait="all"):
+        super().__init__()
+        self.api = api
+        self.redis = self.enter_context(self.enter_context(Redis(api=api, wait=wait)).client())
+        connection = self.enter_context(self.enter_context(Memcached(api=api, wait=wait)).connect())
+        self._memcached = self.enter_context(connection.makefile("rwb"))
+
+    def run(self, commands, key):
+        """Runs commands in which `@` is the key: HTTP if they have a path, memcached in lower case, or else Redis."""
+        for command in commands.replace("@", key).split("; "):
+            name, *args = command.split(" ")
+            if name in ("PUT", "POST"):
+                path, *body = args
+                assert self.api.request(name, path, *map(str.encode, body)).status < 300, command
+            elif name.islower():
+                self._memcached.write(f"{command}\r\n".encode())
+                self._memcached.flush()
+                assert b"ERROR" not in self._memcached.readline(), command
+            else:
+                assert not str(self.redis.ask(name, *args)).startswith("-"), command
+
+    def run_each(self, rows):
+        """Runs the commands of each row on a key of its own."""
+        for number, commands in enumerate(rows):
+            self.run(commands, f"cache/{number}")
+
+
+def evictable(api, rows):
+    """Returns the rows of `run_each` whose values are evictable."""
+    return [row for number, row in enumerate(rows) if api.store.get(b"cache/%d" % number).is_evictable]
+
+
+def export(api):
+    return b"".join(api.request("POST", "/export", b"").body)
+
+
+# Evictability
+
+WITHOUT_TTL = [
+    "SET @ 1",
+    "MSET @ 1 @2 2",
+    "MSETNX @ 1",
+    "APPEND @ 1",
+    "INCR @",
+    "INCR @; DEL @; INCR @",
+    "HSET @ f 1",
+    "ZADD @ 1 m",
+    "SADD other/@ 1; SUNIONSTORE @ other/@",
+    "SETEX @ 60 1; PERSIST @",
+    "SET other/@ 1; RENAME other/@ @",
+    "INCR other/@; COPY other/@ @",
+]
+WITH_TTL = [
+    "SETEX @ 60 1",
+    "SET @ 1 NX PX 60000",
+    "SETEX @ 60 1; SET @ 2 KEEPTTL",
+    "SETEX @ 60 1; INCRBYFLOAT @ 1.5",
+    "SETEX @ 60 1; INCR @",
+    "SET @ 1; GETEX @ EX 60",
+    "INCR @; EXPIRE @ 60; INCR @",
+    "MULTI; INCR @; EXPIRE @ 60; EXEC",
+    "HSET @ f 1; EXPIRE @ 60; HSET @ g 1",
+    "SETEX other/@ 60 1; RENAME other/@ @",
+    "SADD other/@ 1; EXPIRE other/@ 60; COPY other/@ @",
+    "EVAL redis.call('SETEX',KEYS[1],60,1) 1 @",
+]
+HTTP = [
+    "PUT /map?k=@ 1",
+    "PUT /map/@?ttl=60&wait=all 1",
+    'POST /map {"@":{"value":"1","contentType":"text/html"}}',
+    "POST /add?k=@",
+    "POST /add?k=@&ttl=60&wait=all",
+    "PUT /map?k=@ 1; EXPIRE @ 60; PERSIST @",
+    "PUT /map?k=other/@ 1; RENAME other/@ @",
+    "PUT /map?k=@ 1; append @ 0 0 1\r\n1",
+]
+MEMCACHED = ["set @ 0 0 1\r\n1", "set @ 7 60 1\r\n1", "add @ 7 0 1\r\n1; incr @ 1"]
+WRITES = [*WITHOUT_TTL, *WITH_TTL, *HTTP, *MEMCACHED]
+EVICTABLE = {"cached": WRITES, "protected": MEMCACHED, "unset": WITH_TTL + MEMCACHED}
+
+
+def written_under(setting, rows=WRITES, size=1):
+    with Pod(Cluster(size, **SETTINGS[setting]).first) as pod:
+        pod.run_each(rows)
+    return pod.api
+
+
+def successor(api, setting):
+    """Returns a node with another setting that has copied the map, as in a rollout."""
+    new = Api(node_id=2, **SETTINGS[setting])
+    new.store.merge(api.store.items())
+    return new
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("setting", EVICTABLE)
+def test_each_write_follows_the_setting(setting, size):
+    assert evictable(written_under(setting, size=size), WRITES) == EVICTABLE[setting]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("before", SETTINGS)
+@pytest.mark.parametrize("after", ["cached", "protected"])
+def test_import_follows_the_setting_of_its_node(before, after):
+    api = Api(**SETTINGS[after])
+    assert api.request("POST", "/import", export(written_under(before))).status == 200
+    assert evictable(api, WRITES) == EVICTABLE[after]
+
+
+def test_export_of_http_values_does_not_depend_on_the_setting():
+    assert export(written_under("cached", HTTP)) == export(written_under("unset", HTTP))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("before", "after"), [(a, b) for a in SETTINGS for b in EVICTABLE if a != b])
+def test_expire_makes_each_value_follow_a_new_setting_and_changes_nothing_else(before, after):
+    def values(api):
+        records = map(json.loads, export(api).splitlines())
+        return [(each["key"], each.get("value"), each.get("base64"), each.get("contentType")) for each in records]
+
+    old = written_under(before)
+    with Pod(successor(old, after)) as pod:
+        pod.run_each(["EXPIRE @ 600"] * len(WRITES))
+    assert evictable(pod.api, WRITES) == (WITHOUT_TTL if after == "unset" else []) + EVICTABLE[after]
+    assert values(pod.api) == values(old)
+
+
+@pytest.mark.parametrize("change", ["POST /renew?k=@&ttl=600", "touch @ 600", "INCR @", "POST /add?k=@"])
+@pytest.mark.parametrize(("before", "after"), [("unset", "cached"), ("cached", "protected")])
+def test_changes_in_place_make_values_follow_a_new_setting(before, after, change):
+    rows = ["SET @ 1", "PUT /map?k=@&ttl=60 1"]
+    with Pod(successor(written_under(before, rows), after)) as pod:
+        pod.run_each([change] * 2)
+    assert evictable(pod.api, rows) == (rows if after == "cached" else [])
+
+
+@pytest.mark.parametrize("after", ["protected", "unset"])
+def test_renewed_http_value_outlasts_a_flush_once_it_is_no_cache_key(after):
+    with Pod(successor(written_under("cached", ["PUT /map?k=@ 1"]), after)) as pod:
+        pod.run_each(["POST /renew?k=@&ttl=600; FLUSHALL"])
+        assert pod.redis.ask("GET", "cache/0") == b"1"
+
+
+def test_memcached_value_without_flags_stays_evictable_through_its_own_changes():
+    rows = [f"set @ 0 60 1\r\n1; {change}" for change in ("touch @ 600", "incr @ 1", "append @ 0 0 1\r\n1")]
+    assert evictable(written_under("protected", rows), rows) == rows
+
+
+def test_add_with_a_ttl_renews_a_cached_counter():
+    api, totals = Api(cache_prefixes=PREFIXES), []
+    for seconds in (0, 50, 50, 61):
+        api.wall.now += seconds * MICROS
+        totals.append(outcome(api.post("/add?k=cache/n&ttl=60"))[1])
+    assert totals == ["1", "2", "3", "1"]
+
+
+@pytest.mark.parametrize("protocol", ["http", "redis"])
+def test_full_map_evicts_only_the_cache_and_then_refuses(protocol):
+    with client_of(protocol, Api(limits=StoreLimits(store_bytes=100_000), cache_prefixes=PREFIXES)) as client:
+        client.set(b"session", b"ann", ttl=60)
+        assert [client.set(b"cache/%d" % number, bytes(30_000)) for number in range(9)] == [OK] * 9
+        assert [client.set(b"%d" % number, bytes(30_000), ttl=60) for number in range(4)] == [OK, OK, OK, FULL]
+        assert (client.get(b"session"), client.get(b"cache/8")) == (b"ann", None)
+
+
+def test_too_long_overwrite_deletes_only_the_old_values_of_cache_keys():
+    with Pod(Api(limits=StoreLimits(value_bytes=100), cache_prefixes=PREFIXES)) as pod:
+        pod.redis.ask("MSET", "cache/k", "old", "k", "old")
+        assert pod.redis.ask("MSET", "cache/k", bytes(101), "k", "new").startswith("-OVERLIMIT")
+        assert pod.redis.ask("MGET", "cache/k", "k") == [None, b"old"]
+
+
+# Fills. In these clusters, a write reaches the peers only if its client waits for them.
+
+
+@pytest.fixture
+def cluster():
+    return Cluster(3, cache_prefixes=PREFIXES)
+
+
+FILLS = [
+    "SET @ 1",
+    "SETEX @ 60 1",
+    "SET @ 1 EX 60",
+    "PSETEX @ 60000 1",
+    "SET @ 2; DEL @; SET @ 1",
+    "set @ 0 0 1\r\n1",
+    "ms @ 1\r\n1",
+]
+AWAITED = [
+    "SET @ 2; SET @ 1",
+    "SET @ 1; WAIT 2 0",
+    "SET @ 1; EXPIRE @ 60",
+    "SET @ 1 NX",
+    "SET @ 1 KEEPTTL",
+    "GETSET @ 1",
+    "MSET @ 1 @other 1",
+    "MULTI; SET @ 1; EXEC",
+    "EVAL redis.call('SET',KEYS[1],1) 1 @",
+    "INCR @",
+    "add @ 0 0 1\r\n1",
+    "PUT /map?k=@&wait=all 1",
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", ["all", "majority", "2"])
+@pytest.mark.parametrize("setting", ["cached", "protected", "allkeys-lru"])
+def test_only_a_fill_is_answered_before_the_peers_have_it(setting, wait):
+    cluster, rows = Cluster(3, **SETTINGS[setting]), AWAITED + FILLS
+    with Pod(cluster.first, wait) as pod:
+        pod.run_each(rows)
+    unacked = [row for number, row in enumerate(rows) if cluster.values(b"cache/%d" % number) != [b"1"] * 3]
+    assert unacked == (FILLS if setting == "cached" else [])
+
+
+def test_fills_in_a_pipeline_leave_the_other_writes_their_acks(cluster):
+    with Pod(cluster.first) as pod:
+        pod.redis.pipeline([("SET", "a", 1), ("SELECT", 1), ("SET", "a", 1), ("SELECT", 0), ("SET", "b", 1)])
+    assert [cluster.values(key)[2] for key in (b"a", b"db1:a", b"b")] == [b"1", None, b"1"]
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("is_atomic", [False, True], ids=["plain", "atomic"])
+def test_delete_at_another_node_finds_a_fill(cluster, protocol, is_atomic):
+    with client_of("redis", cluster.first, "all") as filler:
+        filler.set(b"cache/k", b"1")
+    with client_of(protocol, cluster.last, "all", is_atomic and protocol != "memcached") as other:
+        assert (other.get(b"cache/k"), other.delete(b"cache/k")) == (None, OK)
+    assert cluster.values(b"cache/k") == [None] * 3
+
+
+@pytest.mark.parametrize(
+    "delete",
+    [
+        "MULTI; DEL @; EXEC",
+        "UNLINK @ other",
+        "EXPIRE @ 0",
+        "EVAL redis.call('DEL',KEYS[1]) 1 @",
+        "EVAL redis.call('DEL','@') 0",
+        "DEL @" + "".join(f" {number}" for number in range(200)),
+    ],
+    ids=lambda delete: delete[:30],
+)
+def test_each_kind_of_redis_delete_finds_a_fill(cluster, delete):
+    with Pod(cluster.first) as filler, Pod(cluster.last) as other:
+        filler.run("SET @ 1", "cache/k")
+        other.run(delete, "cache/k")
+    assert cluster.values(b"cache/k") == [None] * 3
+
+
+def test_write_during_the_bootstrap_is_no_fill():
+    cluster = Cluster(3, is_bootstrapped=False, cache_prefixes=PREFIXES)
+    with client_of("redis", cluster.first, "all") as client:
+        client.set(b"cache/k", b"1")
+    assert cluster.values(b"cache/k") == [b"1"] * 3
+
+
+@pytest.mark.slow
+def test_fills_wait_once_they_have_outrun_the_replication(cluster, monkeypatch):
+    monkeypatch.setattr(executor, "MAX_FILL_BACKLOG", 150)
+    cluster.first.store.outbox.start(wake=lambda: None)
+    with Pod(cluster.first) as pod:
+        pod.redis.pipeline([("SET", f"cache/{number}", 1) for number in range(400)])
+    assert [node.store.key_count for node in cluster.nodes] == [400, 250, 250]
