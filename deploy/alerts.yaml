@@ -101,11 +101,18 @@ groups:
           description: Its application can't start, so a rollout stalls. Its log names the cause. Keep the old pods.
           runbook_url: docs/runbook.md#gossipcarwaitingformap
       - alert: GossipcarStoreNearlyFull
+        # With CACHE_PREFIXES, this is the first warning about growing sessions, so it comes at 80 percent.
         expr: |
           (gossipcar_store_bytes - gossipcar_cache_bytes - (gossipcar_store_tombstone_bytes or 0 * gossipcar_store_bytes))
               / gossipcar_store_limit_bytes > 0.9
             or (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
               / gossipcar_store_limit_entries > 0.9
+            or (
+              (gossipcar_store_bytes - gossipcar_cache_bytes - gossipcar_store_tombstone_bytes)
+                / gossipcar_store_limit_bytes > 0.8
+              or (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+                / gossipcar_store_limit_entries > 0.8
+            ) and gossipcar_cache_prefixes > 0
         for: 5m
         labels:
           severity: warning
@@ -128,8 +135,12 @@ groups:
       - alert: GossipcarSessionsAtRisk
         # A full map evicts, and no error tells the clients. So this warns from 80 percent if eviction is about to
         # begin, or if values that can't be evicted hold over a quarter of the map. A full cache alone is healthy.
+        # CACHE_PREFIXES protects sessions, except those of memcached clients.
         expr: |
-          max by (namespace, job, gossipcar) (gossipcar_store_fill_ratio and gossipcar_cache_entries > 0) > 0.8
+          max by (namespace, job, gossipcar) (
+            gossipcar_store_fill_ratio and gossipcar_cache_entries > 0
+            unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
+          ) > 0.8
           and (
             sum by (namespace, job, gossipcar) (increase(gossipcar_cache_evictions_total[1d])) == 0
             or max by (namespace, job, gossipcar) (
@@ -153,7 +164,9 @@ groups:
       - alert: GossipcarSessionsDropped
         # Set the 7200 to the seconds for which your users may be idle and stay logged in. If your application only
         # caches, remove this alert.
-        expr: gossipcar_cache_evicted_idle_seconds < 7200 and increase(gossipcar_cache_evictions_total[1h]) > 0
+        expr: |
+          gossipcar_cache_evicted_idle_seconds < 7200 and increase(gossipcar_cache_evictions_total[1h]) > 0
+          unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
         for: 5m
         labels:
           severity: warning

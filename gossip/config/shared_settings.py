@@ -12,6 +12,7 @@ SHARED_SETTINGS = {
     "CLUSTER_NAME": "the nodes have separate maps",
     "MAX_STORE_BYTES": "the node with the lower limit evicts values in all pods, or lacks some",
     "EVICTION_POLICY": "allkeys-lru applies to all pods, so keys without a TTL may be evicted",
+    "CACHE_PREFIXES": "a value is evictable or not, depending on the pod that wrote it last",
     "TOMBSTONE_TTL": "the nodes may never get in sync",
     "ATOMIC_COUNTERS": "two increments may return the same number",
     "REDIS_WAIT": _ONE_WINNER,
@@ -24,13 +25,17 @@ def shared_values(settings: Settings) -> dict[str, str]:
     """Returns a node's values of the shared settings, by name. Equal values have equal texts, in all releases.
 
     It leaves out the wait setting of a closed port, and CLUSTER_NAME, which each message between nodes has anyway.
+    It also leaves out an empty CACHE_PREFIXES, as do the releases that lack the setting.
     """
     given = {name: value for values in settings.by_source().values() for name, value in values.items()}
     closed = {f"{protocol}_WAIT" for protocol in ("REDIS", "MEMCACHED") if f"{protocol}_PORT" not in settings.ports}
-    return {name: _format(name, given[name]) for name in SHARED_SETTINGS if name not in {"CLUSTER_NAME", *closed}}
+    names = [name for name in SHARED_SETTINGS if name not in {"CLUSTER_NAME", *closed} and given[name] != ""]
+    return {name: _format(name, given[name]) for name in names}
 
 
 def _format(name: str, value: object) -> str:
+    if name == "CACHE_PREFIXES":
+        return str(value).replace(",", " ")  # in `/stats`, commas separate the settings
     if name.endswith("_BYTES") and isinstance(value, int):
         return format_size(value)
     if isinstance(value, str) and value.isdecimal():

@@ -17,7 +17,9 @@ const FACTS = {
     ['Keys', count(Number(stats.get('entries')))],
     ['Size', bytes(Number(stats.get('bytes')))],
     ['Fill level', percent(Number(stats.get('fill')))],
-    ['Eviction policy', stats.get('evictionPolicy')],
+    stats.get('cachePrefixes')
+      ? ['Cache prefixes', stats.get('cachePrefixes').replaceAll(',', ', ')]
+      : ['Eviction policy', stats.get('evictionPolicy')],
     ['LRU evictions', count(Number(stats.get('nEvictions')))],
   ],
   'command-facts': (stats) => [

@@ -26,12 +26,18 @@ def shared_values_in(stats: Mapping[str, str]) -> dict[str, str]:
 
 def compare_settings(own: Mapping[str, str], peer: str, theirs: Mapping[str, str]) -> Iterator[Finding]:
     """Yields a warning for each shared setting that both nodes have, with different values. `peer` names the peer."""
+    own, theirs = _with_typed_prefixes(own), _with_typed_prefixes(theirs)
     for name, effect in SHARED_SETTINGS.items():
         if name in own and name in theirs and own[name] != theirs[name]:
             yield warning(
                 "settings",
                 f"{peer} has {name}={theirs[name]}, and this node {own[name]}: {effect}; give all nodes the same value",
             )
+
+
+def _with_typed_prefixes(values: Mapping[str, str]) -> Mapping[str, str]:
+    """Returns a node's shared values, if it has sent any, with CACHE_PREFIXES as a user would type it."""
+    return values and {**values, "CACHE_PREFIXES": values.get("CACHE_PREFIXES", '""').replace(" ", ",")}
 
 
 def check_wait_numbers(own: Mapping[str, str], peers: int) -> Iterator[Finding]:

@@ -34,12 +34,16 @@ def check_store(stats: Mapping[str, str]) -> Iterator[Finding]:
     """
     used = float(stats.get("unevictableFill", 0))
     problem = f"values that can't be evicted take {used:.0%} of the map"
-    if used >= _NEARLY_FULL:
-        advice = "give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, delete keys, or raise MAX_STORE_BYTES"
+    if stats.get("cachePrefixes"):
+        if used >= WARN_FROM:
+            advice = "delete keys, flush a cache from before CACHE_PREFIXES, or raise MAX_STORE_BYTES"
+            yield warning("store", f"{problem}, and writes fail at 100%: {advice} on all nodes")
+    elif used >= _NEARLY_FULL:
+        advice = "list your cache in CACHE_PREFIXES, give Redis keys TTLs, delete keys, or raise MAX_STORE_BYTES"
         yield warning("store", f"{problem}: {advice} on all nodes")
     elif used > _SQUEEZING and float(stats["fill"]) > WARN_FROM and stats["cacheEntries"] != "0":
         effect = "so sessions and cached values are pushed out when the map is full"
-        yield warning("store", f"{problem}, {effect}: see docs/runbook.md#gossipcarsessionsatrisk")
+        yield warning("store", f"{problem}, {effect}: see CACHE_PREFIXES in docs/runbook.md#gossipcarsessionsatrisk")
 
 
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:

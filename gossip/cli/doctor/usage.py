@@ -1,6 +1,6 @@
 """The doctor's checks of growth: what fills a running node's map, and which limits are near."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from gossip.cli.doctor import Finding, ok, warning
@@ -27,17 +27,47 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
     if "nearLimits" not in stats:
         return
     yield from check_near_limits(stats["nearLimits"])
-    yield ok("eviction", f"the policy is {stats['evictionPolicy']} (EVICTION_POLICY)")
+    prefixes = [*filter(None, stats.get("cachePrefixes", "").split(","))]
+    if prefixes:
+        yield ok("eviction", f"cache keys begin with {' or '.join(map(_quote, prefixes))} (CACHE_PREFIXES)")
+    else:
+        yield ok("eviction", f"the policy is {stats['evictionPolicy']} (EVICTION_POLICY)")
     if stats["notReadyBecause"]:
         return  # the request would wait for the bootstrap
     try:
         with Client(url, _TIMEOUT_SECONDS, token) as client:
             usage = client.usage()
+            if float(stats["fill"]) >= WARN_FROM:
+                yield from _check_prefixes_match(client, prefixes)
     except GossipcarError as error:
         yield warning("usage", f"the node here did not say what fills its map: {error}")
         return
+    if not prefixes:
+        yield from _suggest_cache_prefixes(usage, has_evicted=stats["nEvictions"] != "0")
     yield from check_large_values(usage)
     yield from describe_usage(usage, float(stats["fill"]))
+
+
+def _check_prefixes_match(client: Client, prefixes: Iterable[str]) -> Iterator[Finding]:
+    """Yields a warning for each of the cache prefixes that no key has. Raises GossipcarError."""
+    for prefix in prefixes:
+        if not any(client.keys(prefix)):
+            yield warning(
+                "CACHE_PREFIXES",
+                f"no key begins with {_quote(prefix)}, although the map is nearly full: compare it with the prefixes "
+                "under `usage`",
+            )
+
+
+def _suggest_cache_prefixes(usage: Mapping[str, Any], has_evicted: bool) -> Iterator[Finding]:
+    """Yields a hint if a cache may push other values out. It is no warning, because all of them may be disposable."""
+    groups = usage["prefixes"]
+    if has_evicted or (len(groups) > 1 and usage["unevictableBytes"] < usage["bytes"]):
+        yield ok(
+            "CACHE_PREFIXES",
+            "not set, so a cache can push out sessions and other values with TTLs; if the map holds both, see "
+            "docs/full-map.md#a-cache-beside-sessions",
+        )
 
 
 def check_near_limits(stat: str) -> Iterator[Finding]:

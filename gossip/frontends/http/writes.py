@@ -74,7 +74,8 @@ def json_limit(services: ApiServices) -> BodyLimit:
 
 def _full(store: Store, _: WriteRefused) -> HttpError:
     limits = f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
-    return HttpError(507, f"the map is full: {limits}; delete some, or raise MAX_STORE_BYTES at all nodes")
+    advice = "delete some, list your cache in CACHE_PREFIXES, or raise MAX_STORE_BYTES at all nodes"
+    return HttpError(507, f"the map is full: {limits}; {advice}")
 
 
 def _always(status: int, text: str = "") -> Callable[[Store, WriteRefused], HttpError]:

@@ -54,12 +54,20 @@ class Sweeper:
                     self._each_second()
                     near_limit.log_new_uses()
                     if self._store.cache.evictions and not has_evicted:
-                        has_evicted = True  # warn only once, because a full cache evicts all the time
-                        log.warning("the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES")
+                        has_evicted = True  # log only once, because a full cache evicts all the time
+                        self._log_eviction()
                     if next(sweeps) % self.RELEASE_EVERY == 0:
                         release_free_memory()
             except Exception:  # a bug may cost one round of expiry, but must not end the thread
                 log.exception("removing expired keys failed")
+
+    def _log_eviction(self) -> None:
+        if self._store.cache_prefixes:
+            log.info("the map is full, so it evicts cached values")
+        else:
+            log.warning(
+                "the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES and CACHE_PREFIXES"
+            )
 
     def _next_second(self) -> MonotonicSeconds:
         """Returns when the wall clock reaches its next whole second."""

@@ -1,6 +1,7 @@
 """Three real nodes whose data grows: the log, the alerts, `/usage` and the doctor warn before anything is lost."""
 
 import re
+import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -28,7 +29,7 @@ def samples(nodes: Sequence[RunningNode]) -> dict[str, float]:
     found = {}
     for number, node in enumerate(nodes):
         for family in text_string_to_metric_families(scrape(node).text):
-            for sample in family.samples if family.type != "histogram" else ():
+            for sample in (each for each in family.samples if not each.name.endswith("_bucket")):
                 labels = {**sample.labels, "job": "shop", "instance": f"pod-{number}"}
                 found[sample.name + "{" + ",".join(f'{name}="{text}"' for name, text in labels.items()) + "}"] = (
                     sample.value
@@ -118,6 +119,7 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         report = doctor_at(nodes[2], size)
         assert "sessions and cached values are pushed out when the map is full" in report.about("store")[0]
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
+        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, so a cache can push out")
         whole, pages, _, largest = report.about("usage")
         totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
         assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
@@ -127,3 +129,38 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         write_pages(550, 750)
         assert redis.ask("EXISTS", *sessions) < 300 * scale
         assert_counts(samples(nodes[:1]), at_risk=1, dropped=1)
+
+
+def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:
+    """The cache keeps the map full. The sessions take 50 % of it, then 85 %."""
+    flags = "--max-store-bytes=1M", "--cache-prefixes=page:,typo:"
+    with RunningNode("--redis-port=0", "--memcached-port=0", *flags) as node, connected(node.redis_port) as redis:
+        empty = samples([node])
+
+        def write(prefix: str, count: int) -> None:
+            assert {*redis.pipeline([("SETEX", f"{prefix}{n}", 86_400, bytes(10_000)) for n in range(count)])} == {
+                "+OK"
+            }
+
+        def assert_counts(sessions: int, nearly_full: int) -> None:
+            counts = dict.fromkeys(("GossipcarSessionsAtRisk", "GossipcarSessionsDropped"), sessions)
+            assert_alerts(tmp_path, empty, samples([node]), counts | {"GossipcarStoreNearlyFull": nearly_full})
+
+        write("session:", 50)
+        write("page:", 200)
+        assert_counts(sessions=0, nearly_full=0)
+        report = doctor_at(node, *flags)
+        assert report.about("store") == []
+        assert report.about("eviction") == ["ok eviction: cache keys begin with 'page:' or 'typo:' (CACHE_PREFIXES)"]
+        (unused,) = report.about("CACHE_PREFIXES")
+        assert unused.startswith("warning CACHE_PREFIXES: no key begins with 'typo:', although the map is nearly full")
+
+        write("session:", 85)
+        assert_counts(sessions=0, nearly_full=1)
+        assert "take 85% of the map, and writes fail at 100%" in doctor_at(node, *flags).about("store")[0]
+
+        with socket.create_connection(("127.0.0.1", node.memcached_port), 60) as memcached:
+            for _ in range(2):  # the first command is in the metrics when the second is answered
+                memcached.sendall(b"set session 0 600 1\r\n1\r\n")
+                assert memcached.recv(100) == b"STORED\r\n"
+        assert_counts(sessions=1, nearly_full=1)

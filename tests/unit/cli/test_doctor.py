@@ -106,7 +106,7 @@ def test_map_that_counter_shards_nearly_fill_is_a_warning(counters: int, warning
             store.add(b"likes:%d" % number, 1)
     exchange_between(peer, api.store)
     assert store_findings(api) == warnings * [
-        "values that can't be evicted take 92% of the map: give Redis keys TTLs or set EVICTION_POLICY=allkeys-lru, "
+        "values that can't be evicted take 92% of the map: list your cache in CACHE_PREFIXES, give Redis keys TTLs, "
         "delete keys, or raise MAX_STORE_BYTES on all nodes"
     ]
 
@@ -256,3 +256,18 @@ def test_node_of_an_earlier_release_reports_no_refusals() -> None:
 def test_waiting_for_all_of_many_pods_is_a_warning(environ: dict[str, str], pods: int, subjects: list[str]) -> None:
     addresses = [Address(f"{prefix}{pod + 1}", 46747) for pod in range(pods) for prefix in ("10.0.0.", "fd00::")]
     assert [finding.subject for finding in check_waits(load_settings({}, environ), addresses)] == subjects
+
+
+@pytest.mark.parametrize(
+    ("theirs", "differences"),
+    [
+        ("CACHE_PREFIXES:cache/ db1:,ATOMIC_COUNTERS:on", []),
+        ("CACHE_PREFIXES:db1:,ATOMIC_COUNTERS:on", ["a has CACHE_PREFIXES=db1:, and this node cache/,db1:"]),
+        ("ATOMIC_COUNTERS:on", ['a has CACHE_PREFIXES="", and this node cache/,db1:']),
+        ("", []),
+    ],
+)
+def test_cache_prefixes_are_compared_in_any_order_and_also_if_unset(theirs, differences):
+    own = shared_values(load_settings({}, {"CACHE_PREFIXES": "db1: , cache/"}))
+    findings = compare_settings(own, "a", shared_values_in({"sharedSettings": theirs}))
+    assert [text.partition(": a value is")[0] for _, _, text in findings] == differences

@@ -359,3 +359,32 @@ def test_repeated_flag_for_peers_adds_to_the_list() -> None:
     add_flags(parser)
     flags = vars(parser.parse_args(["--peers", "a:1", "--peers=b:2,c:3"]))
     assert load_settings(flags, {}).peers == (Address("a", 1), Address("b", 2), Address("c", 3))
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("db1:,cache/*", "a prefix has no wildcards, so write cache/"),
+        ("*", "a prefix has no wildcards, so write how the keys begin, such as cache/"),
+        ("db1", "for database 1, write db1:"),
+        ("DB12:*", "for database 12, write db12:"),
+        ("db0:page:*", "the keys of database 0 have no prefix db0:, so write page:"),
+        (
+            "db0:",
+            "the keys of database 0 have no prefix db0:, so write how your cache's keys begin, or move the cache to "
+            "database 1 and write db1:",
+        ),
+        ("my cache/", "give key prefixes, separated by commas, such as db1:,cache/"),
+        ("db1:;cache/", "give key prefixes, separated by commas, such as db1:,cache/"),
+        ("[db1:, cache/]", "give key prefixes, separated by commas, such as db1:,cache/"),
+    ],
+)
+def test_mistaken_cache_prefix_gets_the_right_form(text: str, advice: str) -> None:
+    assert error_of({}, {"CACHE_PREFIXES": text}) == f"CACHE_PREFIXES={text} is not allowed: {advice}"
+
+
+def test_cache_prefixes_exclude_allkeys_lru() -> None:
+    assert error_of({}, {"CACHE_PREFIXES": "db1:", "EVICTION_POLICY": "allkeys-lru"}) == (
+        "EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, which protects the other keys from eviction: "
+        "remove EVICTION_POLICY"
+    )

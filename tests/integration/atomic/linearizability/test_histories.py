@@ -33,8 +33,10 @@ def test_nodes_that_replicate_late_are_caught():
         assert any(check(record(plan(seed), pods.redis_ports)) for seed in range(100))
 
 
-def test_histories_of_three_nodes_are_linearizable(is_full_run):
-    with running_pods() as pods:
+@pytest.mark.parametrize("cache_prefixes", ["", "cache/"])
+def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
+    """The histories have no cache keys."""
+    with running_pods(f"--cache-prefixes={cache_prefixes}") as pods:
         histories = {seed: record(plan(seed), pods.redis_ports) for seed in range(540 if is_full_run else 90)}
     assert_all_pass(histories, check)
 

@@ -61,7 +61,7 @@ def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
     with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
         client.ask("SET", "old", bytes(9000))
         assert redis.talk(transaction(("SET", "new", bytes(2000)), ("DEL", "x"))).endswith(
-            b"+QUEUED\r\n-OOM the map is full; set TTLs or EVICTION_POLICY=allkeys-lru, delete keys, or raise "
+            b"+QUEUED\r\n-OOM the map is full; list your cache in CACHE_PREFIXES, set TTLs, delete keys, or raise "
             b"MAX_STORE_BYTES on all nodes\r\n"
         )
         assert redis.talk(transaction(("DEL", "x"), ("APPEND", "old", bytes(2000)))).count(b"-OOM") == 1
