@@ -77,12 +77,27 @@ app = get_wsgi_application()
 """
 
 
-def documented_settings(framework: str, language: str, address: str, port: int) -> list[str]:
-    """Returns the code blocks under a framework's heading that use `address`, pointed at a node's port instead."""
+def _section(framework: str) -> str:
     sections = (DOCS / "frameworks.md").read_text().split("\n## ")
     (section,) = [section for section in sections if section.startswith(f"{framework}\n")]
-    blocks = re.findall(rf"^```{language}\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
+    return section
+
+
+def documented_blocks(framework: str, language: str) -> list[str]:
+    """Returns the code blocks under a framework's heading."""
+    return re.findall(rf"^```{language}\n(.*?)^```", _section(framework), re.DOTALL | re.MULTILINE)
+
+
+def documented_settings(framework: str, language: str, address: str, port: int) -> list[str]:
+    """Returns the code blocks under a framework's heading that use `address`, pointed at a node's port instead."""
+    blocks = documented_blocks(framework, language)
     return [block.replace(address, f"127.0.0.1:{port}") for block in blocks if address in block]
+
+
+def documented_cache_prefixes(framework: str) -> str:
+    """Returns the value of CACHE_PREFIXES under a framework's heading."""
+    (prefixes,) = re.findall("`CACHE_PREFIXES=(.*?)`", _section(framework))
+    return prefixes
 
 
 class Pods:

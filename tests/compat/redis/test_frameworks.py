@@ -13,9 +13,12 @@ import requests
 
 from tests.compat.applications import (
     DJANGO,
+    FLASK,
     SERVE,
     Pods,
     assert_crash_goes_unnoticed,
+    documented_blocks,
+    documented_cache_prefixes,
     documented_settings,
     log_in,
     running,
@@ -82,6 +85,48 @@ def test_django_clears_sessions_with_the_cache_unless_the_cache_has_its_own_data
 
         assert requests.get(f"{shared}/clear", timeout=10).text == "True"
         assert user(shared, cookies) == "anonymous"
+
+
+def small_node(framework: str) -> RunningNode:
+    """Starts a node with the framework's CACHE_PREFIXES, and room for a third of 80 pages of 10 kB."""
+    prefixes = documented_cache_prefixes(framework)
+    return RunningNode("--redis-port=0", "--max-store-bytes=256Ki", f"--cache-prefixes={prefixes}")
+
+
+CRAWL = """
+def crawl():
+    for number in range(80):
+        cache.set(f"page-{number}", "x" * 10_000, 600)
+    return str([cache.get(key) is not None for key in ("page-0", "page-79")])
+"""
+CRAWLED = {
+    "Django": DJANGO + CACHE_PAGES + 'urlpatterns.append(path("crawl", lambda request: HttpResponse(crawl())))',
+    "Flask": FLASK + 'app.get("/crawl")(crawl)',
+}
+
+
+@pytest.mark.ordinary_cases("Django")
+@pytest.mark.parametrize("framework", CRAWLED)
+def test_idle_user_stays_logged_in_while_the_cache_turns_over(framework: str) -> None:
+    with small_node(framework) as node:
+        (port,) = free_ports(1)
+        blocks = documented_settings(framework, "python", "localhost:6379", node.redis_port)
+        code = CRAWL + CRAWLED[framework].format(settings="".join(blocks)) + SERVE
+        with running([sys.executable, "-c", code, str(port)], port, framework) as url:
+            cookies = log_in(url, "ann")
+            assert requests.get(f"{url}/crawl", timeout=60).text == "[False, True]"
+            assert user(url, cookies) == "ann"
+
+
+def test_laravel_keeps_sessions_locks_and_rate_limits_through_eviction_and_a_flush() -> None:
+    script = Path(__file__).with_name("programs") / "laravel_full_cache.php"
+    (cache_settings,) = documented_blocks("Laravel", "php")
+    with small_node("Laravel") as node:
+        command = [program("php"), str(script), str(node.redis_port), cache_settings]
+        assert subprocess.check_output(command, text=True, timeout=60).splitlines() == [
+            '{"pages":[false,true],"session":"ann","locked":true,"attempts":"1"}',
+            '{"pages":[false,false],"session":"ann","locked":true,"attempts":"1"}',
+        ]
 
 
 def test_php_lacks_the_session_only_while_the_sidecar_is_down(pods: Pods, packages: Path) -> None:

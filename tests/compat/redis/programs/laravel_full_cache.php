@@ -1,0 +1,38 @@
+<?php
+// Turns Laravel's cache over, then flushes it, and prints what is left after each step.
+// The arguments are the Redis port, and lines for config/cache.php. The connections are those of a new application.
+
+use Illuminate\Support\Facades\{Cache, Facade, RateLimiter, Session};
+
+require "Illuminate/autoload.php"; // of Debian's package php-laravel-framework
+
+$server = ["host" => "127.0.0.1", "port" => $argv[1]];
+$store = ["driver" => "redis", "connection" => "cache", "lock_connection" => "default"];
+$documented = eval("return [$argv[2]];");
+$app = new Illuminate\Foundation\Application(__DIR__);
+$app->instance("config", new Illuminate\Config\Repository([
+    "cache" => array_merge_recursive(["default" => "redis", "stores" => ["redis" => $store]], $documented),
+    "database" => ["redis" => ["default" => $server, "cache" => $server + ["database" => 1]]],
+    "session" => ["driver" => "redis", "lifetime" => 120],
+]));
+$app->register(Illuminate\Cache\CacheServiceProvider::class);
+$app->register(Illuminate\Redis\RedisServiceProvider::class);
+$app->register(Illuminate\Session\SessionServiceProvider::class);
+Facade::setFacadeApplication($app);
+
+function report() {
+    echo json_encode([
+        "pages" => [Cache::has("page-0"), Cache::has("page-79")],
+        "session" => Session::getHandler()->read("id"),
+        "locked" => !Cache::lock("job", 600)->get(),
+        "attempts" => RateLimiter::attempts("login"),
+    ]), "\n";
+}
+
+Session::getHandler()->write("id", "ann");
+Cache::lock("job", 600)->get();
+RateLimiter::hit("login", 600);
+foreach (range(0, 79) as $number) Cache::forever("page-$number", str_repeat("x", 10000));
+report();
+Cache::flush();
+report();
