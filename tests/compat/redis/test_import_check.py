@@ -150,8 +150,10 @@ def test_large_values_and_a_small_map_fit_with_the_advised_settings(source):
     assert source.check(MAX_VALUE_BYTES="16Mi") == (1, "does not fit, because of: values")
 
 
-@pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
-def test_size_is_what_a_node_holds_after_the_import(source, policy):
+@pytest.mark.parametrize(
+    ("policy", "prefixes"), [("volatile-lru", ""), ("allkeys-lru", ""), ("volatile-lru", "db12:,h")]
+)
+def test_size_is_what_a_node_holds_after_the_import(source, policy, prefixes):
     rng = random.Random(1)
     for database in (0, 12):
         with source[database].pipeline(transaction=False) as pipeline:
@@ -161,8 +163,8 @@ def test_size_is_what_a_node_holds_after_the_import(source, policy):
                 for kind in "smh" if number >= 10 else "":
                     pipeline.expire(f"{kind}{number}", 3600)
             pipeline.execute()
-    assert source.check(EVICTION_POLICY=policy) == FITS
-    with RunningNode("--redis-port=0", f"--eviction-policy={policy}") as node:
+    assert source.check(EVICTION_POLICY=policy, CACHE_PREFIXES=prefixes) == FITS
+    with RunningNode("--redis-port=0", f"--eviction-policy={policy}", f"--cache-prefixes={prefixes}") as node:
         imported = run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
         assert imported == (0, b"imported 600 keys\n", "")
         # Not `used_memory`: under allkeys-lru, that also has an internal entry, which a node writes at some time.
@@ -186,6 +188,22 @@ def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_siz
         for node in nodes:
             with redis.Redis("127.0.0.1", node.redis_port) as client:
                 assert client.dbsize() == sessions
+
+
+def test_advised_cache_prefix_keeps_the_sessions_beside_a_cache_that_overflows_the_map(source):
+    log_in_users(source[0])
+    for number in range(30):
+        source[1].set(f":1:product:{number}", bytes(40_000), ex=600)
+    assert source.check() == FITS
+    assert "if the keys under 'db1:' can be computed again, set CACHE_PREFIXES=db1: " in source.report
+    assert source.check(MAX_STORE_BYTES="512Ki")[0] == 1
+    assert source.check(MAX_STORE_BYTES="512Ki", CACHE_PREFIXES="db1:") == FITS
+    assert "(default), CACHE_PREFIXES=db1:\n" in source.report
+    with RunningNode("--redis-port=0", "--max-store-bytes=512Ki", "--cache-prefixes=db1:") as node:
+        imported = run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
+        assert imported[1] == b"imported 330 keys\n"
+        with redis.Redis("127.0.0.1", node.redis_port) as client:
+            assert client.dbsize() == 300
 
 
 def test_keys_that_the_map_refuses_are_named(source):

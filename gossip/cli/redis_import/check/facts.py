@@ -2,7 +2,9 @@
 
 from collections import defaultdict
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
+from gossip.cli.redis_import.check.cache import Names
 from gossip.cli.redis_import.keys import Key, Obstacle
 from gossip.store.entries.value_types import ValueType
 from gossip.store.table import StoreLimits
@@ -31,6 +33,14 @@ class Group:
         self.total_bytes += size
 
 
+class Kind(NamedTuple):
+    """The properties of a key that decide its attributes in the map."""
+
+    value_type: ValueType
+    has_ttl: bool
+    is_cache_key: bool = False
+
+
 @dataclass
 class Facts:
     """The result of a survey. None stands for what the server did not tell."""
@@ -52,8 +62,10 @@ class Facts:
     unread: str = ""
     """The error that ended the scan early; empty if the scan is complete."""
 
-    stored: defaultdict[tuple[ValueType, bool], Group] = field(default_factory=lambda: defaultdict(Group))
-    """The keys that a node takes, by (type, whether they have a TTL). Sizes are those of key and value in the map."""
+    stored: defaultdict[Kind, Group] = field(default_factory=lambda: defaultdict(Group))
+    """The keys that a node takes. Sizes are those of key and value in the map."""
+    names: Names = field(default_factory=Names)
+    """The stored keys by prefix."""
     near_limit: Group = field(default_factory=Group)
     """Importable keys whose value is near or over MAX_VALUE_BYTES. The sizes count only the values, not the keys."""
     crowded: Group = field(default_factory=Group)

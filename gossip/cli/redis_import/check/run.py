@@ -20,7 +20,7 @@ def run_check(server: Server) -> int:
     except SettingError as error:
         raise WrongUsage(str(error)) from None
     with progress("checked") as report:
-        facts = survey(server, settings.max_value_bytes, report)
+        facts = survey(server, settings, report)
     verdict = judge(facts, settings)
     for line in (*verdict.findings, verdict.summary):
         write_line(str(line))

@@ -4,20 +4,24 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.cli.redis_import import SourceError, SourceNotReachable
-from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts
+from gossip.cli.redis_import.check.cache import Names
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Kind
 from gossip.cli.redis_import.keys import Key, Obstacle, find_obstacle
 from gossip.cli.redis_import.server import Server
 from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.cli.redis_import.values import ValueReader
+from gossip.config.settings import Settings
+from gossip.keyspace.policy import CACHED, PolicyOf, policy_by_key
 from gossip.observability.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
 
 _INFO_SECTIONS = "server", "clients", "memory", "persistence", "stats", "replication"
 
 
-def survey(server: Server, max_value_bytes: int, report_progress: Callable[[int], None]) -> Facts:
+def survey(server: Server, settings: Settings, report_progress: Callable[[int], None]) -> Facts:
     """Returns the facts about the source. Calls `report_progress` with the number of keys seen. Raises SourceError."""
-    facts = Facts([*server.warnings()], database=server.url.database)
+    facts = Facts([*server.warnings()], database=server.url.database, names=Names(settings.cache_prefixes))
+    policy_of = policy_by_key(settings.eviction_policy, tuple(map(str.encode, settings.cache_prefixes)))
     for section in _INFO_SECTIONS:
         facts.info |= server.info(section) or {}
     facts.calls = parse_calls(server.info("commandstats") or {})
@@ -36,7 +40,7 @@ def survey(server: Server, max_value_bytes: int, report_progress: Callable[[int]
         reader = ValueReader(server, LARGEST_VALUE_BYTES)
         for page in server.scan():
             for key, size in _measure(page, reader):
-                _count(facts, key, size, max_value_bytes)
+                _count(facts, key, size, settings.max_value_bytes, policy_of)
             report_progress(facts.keys)
     except SourceNotReachable:
         raise
@@ -67,13 +71,15 @@ def _measure(page: Sequence[Key], reader: ValueReader) -> Iterator[tuple[Key, in
         yield key, value if isinstance(value, Obstacle) else len(value.data)
 
 
-def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int) -> None:
+def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int, policy_of: PolicyOf) -> None:
     if size is Obstacle.TYPE:
         facts.refused_types[key.type].add(key)
     elif isinstance(size, Obstacle):
         facts.obstacles[size].add(key)
     else:
-        facts.stored[SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None].add(key, len(key.in_map) + size)
+        kind = Kind(SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None, policy_of(key.in_map) is CACHED)
+        facts.stored[kind].add(key, len(key.in_map) + size)
+        facts.names.add(key, len(key.in_map) + size)
         if key.type != STRING.name and key.length > MANY_MEMBERS:
             facts.crowded.add(key, key.length)
         if size >= WARN_FROM * max_value_bytes:

@@ -8,7 +8,7 @@ Invariants:
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
@@ -17,13 +17,15 @@ from gossip.cli import DONE, FAILED, NEGATIVE
 from gossip.cli.doctor import OK, WRONG, Finding, ok, warning, wrong
 from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Group
+from gossip.cli.redis_import.check.cache import FEW_BYTES, FEW_KEYS
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Group, Kind
 from gossip.cli.redis_import.keys import Obstacle
 from gossip.config.settings import SCRIPTS_NEED_LUPA, Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
-from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, EvictionPolicy
+from gossip.keyspace.policy import ALLKEYS_LRU, CACHED, POLICIES, PROTECTED, EvictionPolicy
 from gossip.observability.near_limit import WARN_FROM
 from gossip.parsing.units import format_size
+from gossip.store.entries.attributes import flags_of
 from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
 
@@ -34,8 +36,8 @@ unknown = partial(Finding, UNKNOWN)
 _MIB, _GIB = 2**20, 2**30
 _ADVISED_FILL = 2 / 3
 """Fraction of an advised limit that today's data takes at most, which leaves room to grow before the first warning."""
-_FEW_KEYS, _FEW_BYTES, _SMALL_SHARE = 100, _MIB, 0.1
-"""Up to these amounts, keys without a TTL look like flags, counters and version numbers rather than like a cache."""
+_SMALL_SHARE = 0.1
+"""Up to this fraction of all keys and bytes, the keys without a TTL don't look like a cache."""
 _MILLICORES_BY_RATE = ((0, 3), (10, 10), (100, 55), (500, 190), (4_100, 403))
 """(writes per second of all pods, CPU of each of three pods), as docs/sizing.md and docs/performance.md have measured
 them. A test compares these figures with both pages."""
@@ -75,7 +77,8 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
     """Returns whether the surveyed workload fits nodes with these settings, and what to do if it doesn't."""
     value_bytes = _advised_value_bytes(facts) if facts.over_limit else settings.max_value_bytes
     eviction = [*_check_eviction(facts, settings)]
-    policy = ALLKEYS_LRU if any(each.setting for each in eviction) else POLICIES[settings.eviction_policy]
+    configured = PROTECTED if settings.cache_prefixes else POLICIES[settings.eviction_policy]
+    policy = ALLKEYS_LRU if any(each.setting for each in eviction) else configured
     totals = [*_check_size(facts, settings, policy, value_bytes), *eviction]
     if facts.unread or Obstacle.FORBIDDEN in facts.obstacles:
         # A part of the keys can show a problem, but not that there is none.
@@ -88,6 +91,7 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
         *map(_Advice, _check_keys(facts)),
         *_check_values(facts, settings),
         *totals,
+        *map(_Advice, facts.names.check()),
     ]
     return Verdict([each.finding for each in advice], *_conclude(advice))
 
@@ -115,8 +119,11 @@ def _describe_settings(settings: Settings) -> Finding:
     values = {
         "max_store_bytes": format_size(settings.max_store_bytes),
         "max_value_bytes": format_size(settings.max_value_bytes),
-        "eviction_policy": settings.eviction_policy,
     }
+    if settings.cache_prefixes:
+        values["cache_prefixes"] = ",".join(settings.cache_prefixes)
+    else:
+        values["eviction_policy"] = settings.eviction_policy
     shown = (
         f"{name.upper()}={text}{'' if name in settings.explicit else ' (default)'}" for name, text in values.items()
     )
@@ -226,7 +233,7 @@ def _check_notifications(facts: Facts) -> Iterator[Finding]:
 
 def _check_sorted_sets(facts: Facts) -> Iterator[Finding]:
     """Warns of a queue that only polls a sorted set. Its commands are a rate limiter's, so this is no verdict."""
-    if "zadd" in (facts.calls or ()) or any(value_type is SORTED_SET for value_type, _ in facts.stored):
+    if "zadd" in (facts.calls or ()) or any(kind.value_type is SORTED_SET for kind in facts.stored):
         risk = "if one is a queue, as with arq, its jobs can be lost when pods fail or stop"
         yield warning("queues", f"clients use sorted sets; {risk}: keep a queue on Redis")
 
@@ -297,46 +304,72 @@ def _advised_value_bytes(facts: Facts) -> int:
     return min(LARGEST_VALUE_BYTES, 1 << (wanted - 1).bit_length())
 
 
-def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_bytes: int) -> Iterator[_Advice]:
-    """Judges the total size. `policy` and `value_bytes` are the settings that the nodes will need."""
-    keys, size = sum(group.keys for group in facts.stored.values()), stored_bytes(facts, policy)
-    if not keys:
-        return
-    evictable = sum(group.keys for (_, has_ttl), group in facts.stored.items() if has_ttl or policy.evicts_all)
-    memory = size + ENTRY_OVERHEAD * keys + CACHE_OVERHEAD * evictable
+class _Load(NamedTuple):
+    """The room that some keys take in the map."""
 
-    def fill(store_bytes: int) -> float:
+    keys: int
+    size: int
+    """The bytes that count against MAX_STORE_BYTES: of names, values and attributes."""
+    memory_bytes: int
+
+    def fill(self, store_bytes: int) -> float:
         """Returns what `Capacity.fill` will be at a node with this MAX_STORE_BYTES."""
         limits = StoreLimits(store_bytes)
-        return max(size / store_bytes, keys / limits.entries, memory / limits.memory_bytes)
+        return max(self.size / store_bytes, self.keys / limits.entries, self.memory_bytes / limits.memory_bytes)
 
-    now = fill(settings.max_store_bytes)
-    by_number = ", by their number" if now > size / settings.max_store_bytes and now >= WARN_FROM else ""
-    usage = f"{_size(size)} in {count(keys, 'key')}, {now:.0%} of the map{by_number}"
-    # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
-    is_too_small = now >= 1 or (facts.over_limit and value_bytes > settings.max_store_bytes)
-    if now < WARN_FROM and not is_too_small:
-        yield _Advice(ok("size", usage))
+    def describe(self, store_bytes: int) -> str:
+        fill = self.fill(store_bytes)
+        by_number = ", by their number" if fill > self.size / store_bytes and fill >= WARN_FROM else ""
+        return f"{_size(self.size)} in {count(self.keys, 'key')}, {fill:.0%} of the map{by_number}"
+
+
+def _load_of(groups: Mapping[Kind, Group], policy: EvictionPolicy) -> _Load:
+    """Returns the room that these keys will take. `policy` is that of the keys outside CACHE_PREFIXES."""
+    keys = size = evictable = 0
+    for kind, group in groups.items():
+        attributes = (CACHED if kind.is_cache_key else policy).make_attributes(int(kind.has_ttl), kind.value_type)
+        keys += group.keys
+        size += group.total_bytes + group.keys * len(attributes)
+        evictable += 0 if flags_of(attributes) is None else group.keys
+    return _Load(keys, size, size + ENTRY_OVERHEAD * keys + CACHE_OVERHEAD * evictable)
+
+
+def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_bytes: int) -> Iterator[_Advice]:
+    """Judges the total size. `policy` and `value_bytes` are the settings that the nodes will need.
+
+    Cache keys need not fit, because the user has said that they can be computed again.
+    """
+    total, store_bytes = _load_of(facts.stored, policy), settings.max_store_bytes
+    if not total.keys:
         return
-    advised = StoreLimits().store_bytes
-    while fill(advised) > _ADVISED_FILL:
-        advised += 32 * _MIB if advised < _GIB else _GIB
-    setting = f"MAX_STORE_BYTES={format_size(advised)}"
-    remedy = f"set {setting}, and the sidecar's {_pod_memory(advised, value_bytes, size // keys)}"
-    if advised > _GIB:
-        remedy = f"each pod would hold all of it, so keep the bulk on Redis; or {remedy}"
-    if is_too_small:
+    needed = _load_of({kind: group for kind, group in facts.stored.items() if not kind.is_cache_key}, policy)
+    usage = total.describe(store_bytes)
+    if settings.cache_prefixes:
+        usage += f"; outside CACHE_PREFIXES, {needed.describe(store_bytes)}"
+
+    def room_for(load: _Load) -> tuple[str, str]:
+        """Returns the MAX_STORE_BYTES for this load, as a setting and as a remedy."""
+        advised = StoreLimits().store_bytes
+        while load.fill(advised) > _ADVISED_FILL:
+            advised += 32 * _MIB if advised < _GIB else _GIB
+        setting = f"MAX_STORE_BYTES={format_size(advised)}"
+        entry_bytes = min(each.size // each.keys for each in (load, total) if each.keys)
+        remedy = f"set {setting}, and the sidecar's {_pod_memory(advised, value_bytes, entry_bytes)}"
+        if advised > _GIB:
+            remedy = f"each pod would hold all of it, so keep the bulk on Redis; or {remedy}"
+        return setting, remedy
+
+    setting, remedy = room_for(needed)
+    # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
+    if needed.fill(store_bytes) >= 1 or (facts.over_limit and value_bytes > store_bytes):
         yield _Advice(wrong("size", f"{usage}: {remedy}"), setting)
-    else:
+    elif needed.fill(store_bytes) >= WARN_FROM:
         yield _Advice(warning("size", f"{usage}: for room to grow, {remedy}"))
-
-
-def stored_bytes(facts: Facts, policy: EvictionPolicy) -> int:
-    """Returns the bytes that the keys will count against MAX_STORE_BYTES: their names, values and attributes."""
-    return sum(
-        group.total_bytes + group.keys * len(policy.make_attributes(int(has_ttl), value_type))
-        for (value_type, has_ttl), group in facts.stored.items()
-    )
+    elif total.fill(store_bytes) >= 1:
+        _, remedy = room_for(total)
+        yield _Advice(warning("size", f"{usage}: a part of the cache is evicted. To avoid that, {remedy}"))
+    else:
+        yield _Advice(ok("size", usage))
 
 
 def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
@@ -355,29 +388,36 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     groups = facts.stored.values()
     if not groups:
         return
-    lasting = [group for (_, has_ttl), group in facts.stored.items() if not has_ttl]
+    lasting = [group for kind, group in facts.stored.items() if not (kind.has_ttl or kind.is_cache_key)]
+    outside = " outside CACHE_PREFIXES" if settings.cache_prefixes else ""
     keys, size = sum(group.keys for group in lasting), sum(group.total_bytes for group in lasting)
     if not keys:
-        yield _Advice(ok("TTLs", "all keys have one"))
+        yield _Advice(ok("TTLs", f"all keys{outside} have one"))
         return
     all_keys, all_bytes = sum(group.keys for group in groups), sum(group.total_bytes for group in groups)
     theirs, has_aof = facts.info.get("maxmemory_policy", ""), facts.info.get("aof_enabled") == "1"
     shares = f"{keys / all_keys:.0%} of the keys, {size / all_bytes:.0%} of the bytes"
     redis_has = " and ".join(filter(None, (theirs, "an append-only file" if has_aof else "")))
-    found = f"none on {count(keys, 'key')} ({shares})" + (f", and Redis has {redis_has}" if redis_has else "")
-    is_many = keys > _FEW_KEYS or size > _FEW_BYTES
+    found = f"none on {count(keys, 'key')}{outside} ({shares})" + (f", and Redis has {redis_has}" if redis_has else "")
+    is_many = keys > FEW_KEYS or size > FEW_BYTES
     is_large_share = max(keys / all_keys, size / all_bytes) > _SMALL_SHARE
     # An `allkeys-` policy shows that the keys may be lost. Beside an append-only file, it may be a provider's default.
     is_disposable = theirs.startswith("allkeys-") and not has_aof
-    crowding = "; a growing cache then evicts idle sessions too, so leave room" if is_many and keys < all_keys else ""
+    is_likely_cache = is_disposable and (is_many or is_large_share)
+    may_be_cache = (is_many and is_large_share) or ((is_many or is_large_share) and not theirs)
+    crowding = ""
+    if is_many and keys < all_keys:
+        crowding = "; a growing cache then evicts idle sessions too, so leave room, or use CACHE_PREFIXES instead"
     setting = f"EVICTION_POLICY={ALLKEYS_LRU.name}"
     question = "may they be lost? They are gone when all pods stop. If they must last, keep them on Redis"
     if POLICIES[settings.eviction_policy].evicts_all:
         level = ok if is_disposable and not crowding else warning
         yield _Advice(level("TTLs", f"{found}; they are lost when all pods stop, or the map is full{crowding}"))
-    elif is_disposable and (is_many or is_large_share):
+    elif settings.cache_prefixes and (is_likely_cache or may_be_cache):
+        yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, add their prefix to CACHE_PREFIXES"))
+    elif is_likely_cache:
         yield _Advice(wrong("TTLs", f"{found}; they can fill the map: set {setting}{crowding}"), setting)
-    elif (is_many and is_large_share) or ((is_many or is_large_share) and not theirs):
+    elif may_be_cache:
         yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, set {setting}{crowding}"))
     else:
         level = unknown if has_aof else warning

@@ -1,13 +1,15 @@
 """Made-up facts about a Redis server, and the lines of the verdict on them."""
 
-from gossip.cli.redis_import.check.facts import Facts, Group
+from gossip.cli.redis_import.check.facts import Facts, Group, Kind
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.config.settings import load_settings
 from gossip.store.entries.value_types import STRING
 
 
-def server(*, sessions=1000, lasting=0, key_bytes=300, calls=(), policy="noeviction", role="master", **others):
-    """Returns the facts of a server. `sessions` keys have a TTL, and `lasting` ones have none."""
+def server(
+    *, sessions=1000, lasting=0, cached=0, key_bytes=300, calls=(), policy="noeviction", role="master", **others
+):
+    """Returns the facts of a server. `sessions` keys have a TTL, `lasting` ones and the `cached` cache keys don't."""
     facts = Facts(
         **{
             "info": {"role": role, "uptime_in_seconds": "260000", "maxmemory_policy": policy},
@@ -17,9 +19,9 @@ def server(*, sessions=1000, lasting=0, key_bytes=300, calls=(), policy="noevict
             **others,
         }
     )
-    for has_ttl, keys in ((True, sessions), (False, lasting)):
+    for has_ttl, is_cache_key, keys in ((True, False, sessions), (False, False, lasting), (False, True, cached)):
         if keys:
-            facts.stored[STRING, has_ttl] = Group(keys, keys * key_bytes)
+            facts.stored[Kind(STRING, has_ttl, is_cache_key)] = Group(keys, keys * key_bytes)
     return facts
 
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.facts import Group
+from gossip.cli.redis_import.check.facts import Group, Kind
 from gossip.cli.redis_import.check.survey import parse_calls
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.cli.redis_import.keys import Key, Obstacle
@@ -66,7 +66,7 @@ def test_refused_command_does_not_fit(name):
 
 def test_sorted_sets_fit_with_a_warning_about_queues():
     empty_queue, without_statistics = server(calls={"zadd": 5, "zrangebyscore": 900, "zrem": 5}), server(calls=None)
-    without_statistics.stored[SORTED_SET, True] = Group(1, 100)
+    without_statistics.stored[Kind(SORTED_SET, True)] = Group(1, 100)
     assert outcome(empty_queue) == FITS
     for facts in empty_queue, without_statistics:
         assert about("queues", facts) == [
@@ -171,6 +171,10 @@ def test_keys_without_a_ttl_are_taken_for_a_cache_only_if_redis_evicts_them(sess
     assert ("may they be lost?" in line) == (level != "wrong")
     assert ("allkeys-lru" in outcome(facts)[1]) == (level == "wrong")
     assert outcome(facts, EVICTION_POLICY="allkeys-lru") == FITS
+    (line,) = about("TTLs", facts, CACHE_PREFIXES="db1:")
+    assert line.split()[0] == level.replace("wrong", "unknown")
+    assert line.endswith("add their prefix to CACHE_PREFIXES") == (level != "warning")
+    assert "EVICTION_POLICY" not in line + outcome(facts, CACHE_PREFIXES="db1:")[1]
 
 
 @pytest.mark.parametrize(("sessions", "lasting", "policy"), [(0, 500, "noeviction"), (1000, 31, "allkeys-lru")])
@@ -220,7 +224,8 @@ def test_refused_command_may_belong_to_a_database_that_is_empty_now():
 def test_sessions_beside_a_cache_get_a_warning_under_allkeys_lru():
     assert about("TTLs", server(lasting=3000, policy="allkeys-lru"), EVICTION_POLICY="allkeys-lru") == [
         "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru; they are "
-        "lost when all pods stop, or the map is full; a growing cache then evicts idle sessions too, so leave room"
+        "lost when all pods stop, or the map is full; a growing cache then evicts idle sessions too, so leave room, "
+        "or use CACHE_PREFIXES instead"
     ]
 
 
@@ -233,6 +238,23 @@ def test_size_names_the_setting_and_the_memory_of_the_pod():
         "wrong 34.3 MiB in 1,200,000 keys, 114% of the map, by their number: set MAX_STORE_BYTES=128Mi, and the "
         "sidecar's memory request to 512Mi and limit to 960Mi"
     ]
+
+
+@pytest.mark.parametrize(
+    ("sessions", "cached", "level", "ending"),
+    [
+        (0, 200_000, "ok", "outside CACHE_PREFIXES, 0 bytes in 0 keys, 0% of the map"),
+        (1000, 500_000, "warning", "a part of the cache is evicted. To avoid that, set MAX_STORE_BYTES=224Mi"),
+        (180_000, 500_000, "warning", "for room to grow, set MAX_STORE_BYTES=96Mi"),
+        (250_000, 500_000, "wrong", "of the map: set MAX_STORE_BYTES=128Mi"),
+    ],
+)
+def test_only_the_keys_outside_the_cache_prefixes_have_to_fit(sessions, cached, level, ending):
+    facts = server(sessions=sessions, cached=cached, policy="allkeys-lru")
+    (line,) = about("size", facts, CACHE_PREFIXES="db1:")
+    assert re.fullmatch(f"{level} .*{ending}(, and the sidecar's .*)?", line)
+    assert about("TTLs", facts, CACHE_PREFIXES="db1:") == ["ok all keys outside CACHE_PREFIXES have one"]
+    assert outcome(facts, CACHE_PREFIXES="db1:", MAX_STORE_BYTES="128Mi") == FITS
 
 
 def test_value_near_the_limit_fits_with_a_warning():
@@ -275,7 +297,7 @@ def test_workload_fits_with_the_advised_settings(seed):
 
     def check(environ):
         facts, limit = server(**workload), load_settings({}, environ).max_value_bytes
-        facts.stored[STRING, True].add(None, largest)
+        facts.stored[Kind(STRING, True)].add(None, largest)
         if largest >= 0.8 * limit:
             facts.near_limit, facts.over_limit = Group(1, 0, None, largest), int(largest > limit)
         return outcome(facts, **environ)

@@ -1,0 +1,122 @@
+"""Advice on CACHE_PREFIXES, from the names of the source's keys.
+
+A name only hints at what a key holds, so each finding here is at most a warning. No advised prefix covers a key that is
+named like a session.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from gossip.cli.doctor import Finding, warning
+from gossip.cli.progress import count
+from gossip.cli.redis_import.keys import Key
+from gossip.store.keys.databases import database_prefix, prefix_of_database
+
+FEW_KEYS, FEW_BYTES = 100, 2**20
+"""Up to these amounts, keys look like flags, counters and version numbers rather than like a cache."""
+_MAX_PREFIXES = 100
+"""Number of prefixes from which no more are taken from names, which bounds the memory."""
+
+_SESSION = re.compile(
+    rb"(?i:(?<![a-z])sess(?:ions?)?:)"  # Express, Flask, PHP, Spring
+    rb"|\b_session_id:"  # Rails
+    rb"|\.sessions\.cache(?!d_db)"  # Django; with `cached_db`, the database has them too
+    rb"|cache[-_:]{1,2}(?![0-9a-f]{40})[0-9A-Za-z]{40}$"  # Laravel: the cache's prefix, and an ID that is no SHA-1
+)
+_CACHE_PREFIX = re.compile(rb"(?:(?:[A-Za-z]{0,16}|[0-9])[-_:/.]){0,6}?(?:cache|views|wp)[-_:/.]")
+"""Matches a name up to the word that tells a cache. The words before it are short, so the match holds no whole ID."""
+
+
+@dataclass
+class _Tally:
+    """The totals of some keys."""
+
+    keys: int = 0
+    total_bytes: int = 0
+    with_ttl: int = 0
+    sessions: int = 0
+    session_bytes: int = 0
+
+    def add(self, size: int, has_ttl: bool, is_session: bool) -> None:
+        self.keys += 1
+        self.total_bytes += size
+        self.with_ttl += has_ttl
+        self.sessions += is_session
+        self.session_bytes += size * is_session
+
+    @property
+    def may_have_cache(self) -> bool:
+        """Whether there is enough for a cache beside the sessions."""
+        return self.keys - self.sessions > FEW_KEYS or self.total_bytes - self.session_bytes > FEW_BYTES
+
+
+class Names:
+    """Counts the keys under each of CACHE_PREFIXES, and under each prefix that might belong there."""
+
+    def __init__(self, cache_prefixes: tuple[str, ...] = ()) -> None:
+        self._configured = {prefix.encode(): _Tally() for prefix in cache_prefixes}
+        self._others = _Tally()
+        """The keys outside CACHE_PREFIXES. The next two tables divide them by prefix in the map."""
+        self._databases = defaultdict[bytes, _Tally](_Tally)
+        self._named_caches = defaultdict[bytes, _Tally](_Tally)
+
+    def add(self, key: Key, size: int) -> None:
+        """Counts a key of `size` bytes."""
+        tallies = [tally for prefix, tally in self._configured.items() if key.in_map.startswith(prefix)]
+        if not tallies:
+            tallies.append(self._others)
+            if database := prefix_of_database(key.database):
+                tallies.append(self._databases[database])
+            if match := _CACHE_PREFIX.match(key.name):
+                prefix = database + match[0]
+                if prefix in self._named_caches or len(self._named_caches) < _MAX_PREFIXES:
+                    tallies.append(self._named_caches[prefix])
+        is_session = bool(_SESSION.search(key.name))
+        for tally in tallies:
+            tally.add(size, key.ttl_millis is not None, is_session)
+
+    def check(self) -> Iterator[Finding]:
+        """Yields the warnings about CACHE_PREFIXES, or about its absence."""
+        return self._check_setting() if self._configured else self._suggest_setting()
+
+    def _check_setting(self) -> Iterator[Finding]:
+        for prefix, tally in self._configured.items():
+            shown = repr(prefix.decode())
+            if not tally.keys:
+                remedy = "correct CACHE_PREFIXES, unless that cache is empty or elsewhere"
+                yield warning("cache", f"no key that was read begins with {shown}: {remedy}")
+            elif tally.sessions:
+                found = f"{shown} covers {count(tally.sessions, 'key')} with the name of a session"
+                yield warning("cache", f"{found}, which a full map evicts: keep sessions outside CACHE_PREFIXES")
+        if caches := self._likely_caches():
+            yield warning("cache", f"a full map evicts no key outside CACHE_PREFIXES: {self._advice(caches)}")
+
+    def _suggest_setting(self) -> Iterator[Finding]:
+        caches, others = self._likely_caches(), self._others
+        risk = "a growing cache evicts sessions and other keys with a TTL"
+        if caches and others.with_ttl > sum(tally.with_ttl for tally in caches.values()):
+            yield warning("cache", f"{risk}: {self._advice(caches)} with the default EVICTION_POLICY")
+        elif others.sessions and others.may_have_cache:
+            remedy = "if there is one, give it its own database or key prefix, and name that in CACHE_PREFIXES"
+            yield warning("cache", f"{risk}: {remedy}")
+
+    def _likely_caches(self) -> dict[bytes, _Tally]:
+        """Returns the prefixes that seem to hold a cache and no sessions. They don't overlap."""
+
+        def suitable(tallies: dict[bytes, _Tally]) -> dict[bytes, _Tally]:
+            return {prefix: tally for prefix, tally in tallies.items() if tally.may_have_cache and not tally.sessions}
+
+        named = suitable(self._named_caches)
+        # A whole database also covers the cache's keys whose names tell nothing. But those may be the sessions,
+        # unless the sessions were found elsewhere. With the setting, the user has already chosen the databases.
+        whole = suitable(self._databases) if self._others.sessions and not self._configured else {}
+        if named:
+            whole = {prefix: tally for prefix, tally in whole.items() if prefix in map(database_prefix, named)}
+        return whole | {prefix: tally for prefix, tally in named.items() if database_prefix(prefix) not in whole}
+
+    def _advice(self, caches: dict[bytes, _Tally]) -> str:
+        shown = " and ".join(repr(prefix.decode()) for prefix in sorted(caches))
+        setting = b",".join(sorted([*self._configured, *caches])).decode()
+        return f"if the keys under {shown} can be computed again, set CACHE_PREFIXES={setting}"
