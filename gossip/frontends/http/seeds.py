@@ -1,12 +1,26 @@
-"""Reads SEED_FILE, the JSON file with the values that a node starts with. It has the format of a bulk write."""
+"""Reads SEED_FILE, the JSON file with the values that a node starts with.
 
+The file is one object. A key's value is an entry as in a bulk write, or else *flat*: a string stands for its text, and
+any other value for its JSON. An object is always an entry, so that a misspelled `value` is not stored in silence.
+"""
+
+import json
 import os
+import re
+from collections import Counter
+from typing import Any
 
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
-from gossip.frontends.http.formats.json_input import FOR_SECONDS_USE_TTL, parse_items
+from gossip.frontends.http.formats.json_input import (
+    FOR_SECONDS_USE_TTL,
+    check_form,
+    lacks_value,
+    load_document,
+    parse_entries,
+)
 from gossip.frontends.http.formats.text import to_utf8
-from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, IgnoredInput, shown
 from gossip.keyspace.attributes import Item
 from gossip.net.http.response import HttpError
 
@@ -16,27 +30,93 @@ _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 The ratio allows for JSON escapes. A larger file could exhaust the memory before its values turn out not to fit.
 """
 
+_FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
+_OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
+
+_FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
+"""Finds the first line that is neither blank nor a comment of YAML."""
+_YAML_LINE = re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)")
+
+
+class _Decimal(float):
+    """A number that remembers its spelling, so that the version 3.10 is not stored as 3.1."""
+
+    __slots__ = ("text",)
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+class _Object(dict[str, Any]):
+    """A JSON object that remembers its repeated names."""
+
+    __slots__ = ("repeated",)
+
+    def __init__(self, pairs: list[tuple[str, Any]]) -> None:
+        super().__init__(pairs)
+        counts = Counter(name for name, _ in pairs).items() if len(self) < len(pairs) else ()
+        self.repeated = tuple(name for name, count in counts if count > 1)
+
 
 def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, Item]:
     """Reads the node's initial values from SEED_FILE. Returns the items by key.
 
-    Skips expired values, and notes ignored fields. Raises SettingError if the file is unusable.
+    Skips expired values, and notes ignored fields and repeated keys. Raises SettingError if the file is unusable.
     """
     if not settings.seed_file:
         return {}
     limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
     try:
-        with open(settings.seed_file, "rb") as file:
-            size = os.fstat(file.fileno()).st_size
-            if size > limit:
-                raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
-            text = to_utf8(file.read(limit))
-        items, problems = parse_items(text, settings.max_value_bytes, _refuse_ttl, max_items=limit)
+        values = _parse_object(_read_text(settings.seed_file, limit), limit)
+        for key, value in values.items():
+            values[key] = _as_entry(key, value)
+        items, problems = parse_entries(values, settings.max_value_bytes, _refuse_ttl)
+        for key in values.repeated[:MAX_WARNINGS]:
+            problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
         ignored_input.note("SEED_FILE", problems)
         return _without_expired(items)
     except (HttpError, OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or str(error).removesuffix(FOR_SECONDS_USE_TTL)
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+
+
+def _read_text(path: str, limit: int) -> bytes:
+    if os.path.isdir(path):
+        raise HttpError(422, f"it is a folder; name one file in it, with {_FORM}")
+    with open(path, "rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        if size > limit:
+            raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
+        return to_utf8(file.read(limit))
+
+
+def _parse_object(text: bytes, max_keys: int) -> _Object:
+    try:
+        values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
+    except HttpError as error:
+        line = _FIRST_LINE.search(text)
+        reason = "it looks like YAML" if line and _YAML_LINE.match(line[1]) else error
+        raise HttpError(422, f"{reason}; write {_FORM}") from None
+    if not isinstance(values, _Object):
+        raise HttpError(422, f"it is no JSON object; write {_FORM}")
+    check_form(values)
+    return values
+
+
+def _as_entry(key: str, value: object) -> dict[str, Any]:
+    """Returns a key's value in the file as an entry of a bulk write. Raises HttpError."""
+    if isinstance(value, dict):
+        if lacks_value(key, value):
+            raise HttpError(422, f'{key[:100]!r} is an object without "value"; write {_FORM}, and {_OBJECT_FORM}')
+        return value
+    if isinstance(value, str):
+        return {"value": value}
+    try:
+        text = json.dumps(value, ensure_ascii=False, allow_nan=False)
+    except ValueError:
+        problem = f"the value of {key[:100]!r} has a number that is not finite"
+        raise HttpError(422, f"{problem}; put the number in quotes") from None
+    return {"value": value.text if isinstance(value, _Decimal) else text}
 
 
 def _without_expired(seeds: dict[bytes, Item]) -> dict[bytes, Item]:

@@ -72,22 +72,37 @@ def parse_items(
     max_value_bytes: int,
     expiry_after: Callable[[float | None], int],
     default_expiry: int = 0,
-    max_items: int = MAX_ITEMS,
 ) -> tuple[dict[bytes, Item], list[str]]:
     """Parses the JSON object of a bulk write. Returns the items by key, and a sentence for each ignored field.
 
     `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
     without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
-    time has passed. Raises HttpError, also for a value over `max_value_bytes`, or for too much JSON for `max_items`
+    time has passed. Raises HttpError, also for a value over `max_value_bytes`, or for too much JSON for `MAX_ITEMS`
     keys.
     """
+    items = load_document(body, MAX_ITEMS)
+    check_form(items)
+    return parse_entries(items, max_value_bytes, expiry_after, default_expiry)
+
+
+def load_document(body: bytes, max_items: int, **hooks: Any) -> Any:
+    """Parses JSON that may have `max_items` keys, with the `hooks` of `json.loads`. Raises HttpError."""
     check_structure(body, max_items)
     try:
-        items = json.loads(body.decode("utf-8-sig"), parse_int=_parse_int)
+        return json.loads(body.decode("utf-8-sig"), parse_int=_parse_int, **hooks)
     except ValueError as error:
         raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
-    _check_form(items)
-    items = {key: _respell(key, item) for key, item in items.items()}
+
+
+def parse_entries(
+    items: dict[str, Any], max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int = 0
+) -> tuple[dict[bytes, Item], list[str]]:
+    """Returns the result of `parse_items` for a JSON object that is already parsed. Raises HttpError.
+
+    Respells the fields in `items` itself, because a copy of a large seed file would take much memory.
+    """
+    for key, item in items.items():
+        items[key] = _respell(key, item)
     parsed = {
         validate_key(key.encode(errors="surrogatepass")): parse_item(
             key, item, max_value_bytes, expiry_after, default_expiry
@@ -109,6 +124,12 @@ def _explain_ignored(names: Collection[str]) -> list[str]:
         advice = f"did you mean {by_fold[similar]}?" if similar else f"the fields are {', '.join(by_fold.values())}"
         problems.append(f"the field {shown(name)} is ignored; {advice}")
     return problems if len(names) <= MAX_WARNINGS else [*problems, MORE_IGNORED]
+
+
+def lacks_value(key: str, item: object) -> bool:
+    """Returns whether an entry has neither `value` nor `base64`, in any spelling. Raises HttpError 422."""
+    fields = _respell(key, item)
+    return fields.get("value") is None and fields.get("base64") is None
 
 
 def _respell(key: str, item: object) -> Mapping[str, Any]:
@@ -188,7 +209,7 @@ def check_structure(body: bytes, max_items: int) -> None:
         raise too_many
 
 
-def _check_form(items: object) -> None:
+def check_form(items: object) -> None:
     """Raises HttpError 422 unless the parsed JSON of a bulk write is an object of entries by key.
 
     A response of `/keys` and an event from `/watch`, which users paste by mistake, get error messages of their own.
@@ -197,7 +218,9 @@ def _check_form(items: object) -> None:
         raise HttpError(422, _FORM)
     if isinstance(items.get("keys"), list) and "next" in items:
         raise HttpError(422, 'this is a page of /keys; use only its "entries", which it has with values=1')
-    if any(isinstance(content, str) and name.lower() == "key" for name, content in items.items()):
+    # In a seed file, "key" alone may be a key with a flat value.
+    names = {name.lower() for name, content in items.items() if isinstance(content, str)}
+    if "key" in names and not names.isdisjoint(("value", "base64", "origin")):
         raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
 
 
