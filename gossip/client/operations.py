@@ -381,7 +381,7 @@ class Operations:
         Errors count the lines from `first_line`. With `wait` (a number of peers, `"majority"` or `"all"`), the call
         waits up to `wait_timeout` seconds for their acks. Too few acks raise no error: check `is_acked` in the result.
 
-        With `skip_existing`, keys that have a value or a tombstone stay as they are, and count as `skipped`. The call
+        With `skip_existing`, keys that were written or deleted stay as they are, and count as `skipped`. The call
         then waits for all peers, unless `wait` is `"majority"`. A node before 0.7 can't skip: RequestRefused is raised
         with the status 501, and nothing is written.
 

@@ -115,7 +115,7 @@ class Imported(_ImportedTuple):
 
     # An attribute and no field, because callers unpack this tuple into three names.
     skipped: int = 0
-    """Number of records that `skip_existing` has left out, because their keys had a value or a tombstone."""
+    """Number of records that `skip_existing` has left out, because their keys had been written or deleted."""
 
     def __new__(cls, imported: int, expired: int, is_acked: bool, skipped: int = 0) -> "Imported":  # noqa: ARG004
         return super().__new__(cls, imported, expired, is_acked)

@@ -133,7 +133,7 @@ DELETE_PREFIX = (
 )
 IMPORT = (
     Parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors"),
-    Parameter("skip_existing", SWITCH, "`1` to leave keys that have a value or a tombstone as they are"),
+    Parameter("skip_existing", SWITCH, "`1` to leave keys that were written or deleted as they are"),
     _WAIT,
     _ACK_TIMEOUT,  # `skip_existing` waits, too
 )

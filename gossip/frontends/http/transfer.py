@@ -119,7 +119,7 @@ def _write_record(out: io.BytesIO, keyspace: Keyspace, key: bytes, entry: Entry)
 def import_records(services: ApiServices, request: Request) -> Response:
     """Writes the keys in the body, one JSON line each: all or none. Leaves out records that have expired.
 
-    With the query parameter `skip_existing`, also leaves out each key that has a value or a tombstone. Returns the
+    With the query parameter `skip_existing`, also leaves out each key that was written or deleted. Returns the
     numbers of records as JSON. An error names the wrong line; the query parameter `line` is the number of the body's
     first line.
     """
@@ -138,7 +138,7 @@ def import_records(services: ApiServices, request: Request) -> Response:
     live = [record for record in records if not 0 < record.item.expires_at <= now]
     expired = len(records) - len(live)
     if skips_existing:
-        return _import_unknown(write, live, expired)
+        return _import_unwritten(write, live, expired)
 
     def respond(_: None) -> Response:
         # Release the memory acquired for the request body: the values are stored, and the wait for acks may be long.
@@ -148,23 +148,23 @@ def import_records(services: ApiServices, request: Request) -> Response:
     return write.run(lambda keyspace: _store_records(keyspace, live), (), respond)
 
 
-def _import_unknown(write: Write, live: Sequence[_Record], expired: int) -> Response:
-    """Writes the records whose keys have neither a value nor a tombstone at any node, in one atomic command."""
-    # Keys that this node knows need no reservation, which would delay the clients that use them.
-    candidates = [record for record in live if write.replica.is_unknown(record.key)]
+def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Response:
+    """Writes the records whose keys no client has written or deleted at any node, in one atomic command."""
+    # Keys that this node skips need no reservation, which would delay the clients that use them.
+    candidates = [record for record in live if write.replica.is_unwritten(record.key)]
     keys = {record.key for record in candidates}
     if not fit_one_reservation(keys):
         raise HttpError(413, f"with skip_existing, the keys may have {MAX_KEYS_BYTES} bytes together; send fewer lines")
 
-    def store_unknown(keyspace: Keyspace) -> int:
-        unknown = [record for record in candidates if keyspace.is_unknown(record.key)]
-        _store_records(keyspace, unknown)
-        return len(unknown)
+    def store_unwritten(keyspace: Keyspace) -> int:
+        unwritten = [record for record in candidates if keyspace.is_unwritten(record.key)]
+        _store_records(keyspace, unwritten)
+        return len(unwritten)
 
     def respond(imported: int) -> Response:
         return json_response({"imported": imported, "expired": expired, "skipped": len(live) - imported})
 
-    return write.run(store_unknown, keys, respond) if keys else respond(0)
+    return write.run(store_unwritten, keys, respond) if keys else respond(0)
 
 
 def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:

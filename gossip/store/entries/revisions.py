@@ -57,3 +57,8 @@ def _position(write: WriteId) -> int:
 def may_be_anchor(entry: Entry) -> bool:
     """Returns whether an entry is a counter's anchor, or else a 0 whose TTL was changed, which looks the same."""
     return entry.value == ANCHOR_VALUE and has_revision(entry.attributes)
+
+
+def is_seed(entry: Entry) -> bool:
+    """Returns whether an entry is a seed, even an expired or revised one. False for what may be an anchor."""
+    return entry.stamp in (SEED_TIME, REVISED_SEED_TIME) and not may_be_anchor(entry)

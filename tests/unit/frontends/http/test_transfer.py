@@ -6,6 +6,8 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
+from gossip.keyspace.attributes import make_attributes
+from tests.support.fakes import NOON
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.keyspace.cluster import Cluster
 
@@ -28,6 +30,31 @@ def test_writes_and_deletes_that_are_still_at_another_node_are_kept(wait):
     assert outcome(response) == (200, '{"imported": 1, "expired": 0, "skipped": 3}')
     for key, value in {b"written": b"new", b"deleted": None, b"counter": b"11", b"straggler": b"old"}.items():
         assert cluster.values(key) == [value] * 3
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("expiry", [0, NOON + 60 * MICROS])
+def test_import_beats_initial_values_that_no_client_has_written(size, expiry):
+    cluster = Cluster(size)
+    values = {"initial": b"old", "renewed": b"old", "written": b"5", "deleted": None, "counter": b"6"}
+    for node in cluster.nodes:
+        node.store.seed({key.encode(): (b"5", make_attributes(expiry)) for key in values})
+    cluster.last.post("/map?k=renewed&renew=30")
+    cluster.last.put("/map/written", b"5")
+    cluster.last.delete("/map/deleted")
+    cluster.last.post("/add?k=counter&n=1")
+    assert outcome(cluster.first.post(SKIP, records(*values))) == (200, '{"imported": 2, "expired": 0, "skipped": 3}')
+    for key, value in values.items():
+        assert cluster.values(key.encode()) == [value] * size
+
+
+def test_counter_with_a_ttl_is_not_taken_for_an_initial_value():
+    api = Api()
+    for key in ("zero", "deleted"):
+        api.post(f"/add?k={key}&n=0")
+        assert api.store.change_attributes(key.encode(), lambda _: make_attributes(NOON + MICROS))  # as EXPIRE does
+    api.delete("/map/deleted")
+    assert outcome(api.post(SKIP, records("zero", "deleted"))) == (200, '{"imported": 0, "expired": 0, "skipped": 2}')
 
 
 def test_write_at_another_node_during_the_import_wins():
