@@ -127,6 +127,8 @@ function makeChangeRow({ kind, data }) {
   const key = html('bdi', { class: 'key' }), value = html('bdi', { class: 'value' });
   if (data.key !== undefined) showText(key, data.key);
   if (kind === 'put') showValue(value, data);
-  const when = html('time', { class: 'quiet' }, data.stamp ? time(data.stamp) : '');
+  // An expired counter can have the timestamp of an initial value, too.
+  const isUndated = kind === 'reset' || (kind === 'delete' && isSeed(data));
+  const when = html('time', { class: 'quiet' }, isUndated ? '' : formatWritten(data));
   return html('li', { class: kind }, what, ' ', key, ' ', value, ' ', when);
 }

@@ -7,6 +7,9 @@ const MAX_LIMIT = 10000;
 /** Maximum length of a URL-encoded key that serves as the pagination cursor (`after`). A longer one exceeds the URL limit. */
 const MAX_CURSOR_LENGTH = 6000;
 
+/** Average rate at which `refreshExpiries` may read. A listing includes the values, so large ones are read less often. */
+const REFRESH_BYTES_PER_MS = 250;
+
 const listing = {
   prefix: '',
   /** The displayed rows, as {key, entry}, sorted by key. */
@@ -16,6 +19,8 @@ const listing = {
   limit: PAGE,
   request: new AbortController(),
   error: '',
+  /** The time of `performance.now()` before which the expiries are not read again. */
+  refreshAt: 0,
 };
 
 /** Fetches the list of keys again from its beginning, up to the current row limit, and renders it. */
@@ -27,12 +32,17 @@ async function reloadKeys() {
   showKeys();
 }
 
-/** Appends the next page of keys. The cursor is the last displayed key that is short enough for a URL. */
+/** Returns the query for `number` keys from `rows[at]` on, and the index `from` of its cursor: the last earlier key that is short enough for a URL. */
+function queryFrom(rows, at, number) {
+  const from = rows.slice(0, at).map(({ key }) => encodeURIComponent(key).length <= MAX_CURSOR_LENGTH).lastIndexOf(true);
+  const limit = Math.min(MAX_LIMIT, number + at - 1 - from);
+  return { from, query: { prefix: listing.prefix, limit, ...(from < 0 ? {} : { after: rows[from].key }) } };
+}
+
+/** Appends the next page of keys. */
 async function loadMoreKeys() {
-  const from = listing.rows.map(({ key }) => encodeURIComponent(key).length <= MAX_CURSOR_LENGTH).lastIndexOf(true);
-  const rowsAfterCursor = listing.rows.length - 1 - from;
-  const limit = Math.min(MAX_LIMIT, PAGE + rowsAfterCursor);
-  const page = await fetchPage({ prefix: listing.prefix, limit, ...(from < 0 ? {} : { after: listing.rows[from].key }) });
+  const { from, query } = queryFrom(listing.rows, listing.rows.length, PAGE);
+  const page = await fetchPage(query);
   if (!page) return;
   const before = listing.rows.length;
   listing.rows = [...listing.rows.slice(0, from + 1), ...rowsOf(page)];
@@ -60,6 +70,34 @@ async function fetchPage(parameters) {
 }
 
 const rowsOf = (page) => page.keys.map((key) => ({ key, entry: page.entries[key] }));
+
+/**
+ * Reads the expiries of the rows with a TTL again, because a renewal causes no watch event. It lists the keys, since a
+ * read would delay their eviction. An event replaces its row, so a late answer can't undo the event.
+ */
+async function refreshExpiries() {
+  const began = performance.now(), rows = [...listing.rows];
+  if (began < listing.refreshAt) return;
+  listing.refreshAt = Infinity;
+  const unread = rows.map(({ entry }) => Boolean(entry.expiry));
+  let size = 0;
+  try {
+    // A page ends early if its values are large.
+    for (let at = unread.indexOf(true); at >= 0; at = unread.indexOf(true, at + 1)) {
+      const text = await fetchText('/keys', { values: 1, ...queryFrom(rows, at, unread.lastIndexOf(true) + 1 - at).query });
+      size += text.length;
+      const page = JSON.parse(text), entries = new Map(Object.entries(page.entries));
+      rows.forEach(({ key, entry }, index) => {
+        if (entries.has(key)) entry.expiry = entries.get(key).expiry;
+        if (page.next === null || !isBefore(page.next, key)) unread[index] = false;
+      });
+      if (unread[at]) break; // the rows are out of date, and events are about to replace them
+    }
+  } catch {
+    // The page's next refresh tries again, or shows that the node doesn't answer.
+  }
+  listing.refreshAt = began + size / REFRESH_BYTES_PER_MS;
+}
 
 /** Applies watch events, oldest first, to the list of keys. Ignores keys outside the prefix or beyond the loaded rows. */
 function applyChanges(changes) {
@@ -126,12 +164,14 @@ function updateKeyRow(row, { key, entry }) {
   const details = row.firstChild;
   const [name, value, ttl, when] = details.firstChild.children;
   setText(ttl, formatTtl(entry.expiry));
+  const expires = details.querySelector('.expires');
+  if (expires) setText(expires, formatExpiry(entry));
   const before = entryOf.get(details);
   if (before && before.entry === entry) return;
   entryOf.set(details, { key, entry });
   showText(name, key);
   showValue(value, entry);
-  setText(when, time(entry.stamp));
+  setText(when, formatWritten(entry));
   if (details.open) showDetails(details);
 }
 
@@ -145,7 +185,8 @@ function showDetails(details) {
   if (entry.value === undefined) value.append(hexDump(bytesOf(entry)));
   else showText(value, entry.value, MAX_DETAILS, true);
   const size = entry.value === undefined ? bytesOf(entry).length : new TextEncoder().encode(entry.value).length;
-  const facts = [['Key', name], [entry.type ? 'Value, as JSON' : `Value, ${bytes(size)}`, value], ['Written', time(entry.stamp)], ['Written by', podNameOf(entry.origin)],
-    ['Expires', entry.expiry ? time(entry.expiry) : 'never'], ['Type', entry.type || entry.contentType || 'string']];
+  const facts = [['Key', name], [entry.type ? 'Value, as JSON' : `Value, ${bytes(size)}`, value], ['Written', formatWritten(entry)],
+    ['Written by', isSeed(entry) ? 'SEED_FILE' : podNameOf(entry.origin)],
+    ['Expires', html('span', { class: 'expires' }, formatExpiry(entry))], ['Type', entry.type || entry.contentType || 'string']];
   whole.replaceChildren(html('dl', {}, ...facts.map(([term, text]) => html('div', {}, html('dt', {}, term), html('dd', {}, text)))));
 }

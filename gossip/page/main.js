@@ -36,7 +36,7 @@ function showNode(stats, peers) {
   recordTraffic(stats, now);
   showTraffic(now);
   showFacts(stats);
-  if (listing.rows.length) showKeys(); // their TTLs count down
+  if (listing.rows.length) refreshExpiries().then(showKeys); // their TTLs count down
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));

@@ -4,6 +4,12 @@
 const MAX_PREVIEW = 160;
 const MAX_DETAILS = 10000;
 
+/** Seconds after its expiry by which a key's delete has arrived. A key that is still listed then may have been renewed. */
+const OVERDUE_SECONDS = 2;
+
+/** The fixed timestamps of initial values: SEED_TIME and REVISED_SEED_TIME in `gossip/store/entries/entry.py`. */
+const SEED_STAMPS = [1, 1.6e15];
+
 const plainNumber = new Intl.NumberFormat('en');
 const shortNumber = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
@@ -38,6 +44,7 @@ function formatDuration(seconds) {
 function formatTtl(expiry) {
   if (!expiry) return 'none';
   const seconds = Math.floor((expiry / 1000 - Date.now() - nodeClockOffsetMs) / 1000);
+  if (seconds < -OVERDUE_SECONDS) return 'unknown';
   return seconds > 0 ? formatDuration(seconds) : '0 s';
 }
 
@@ -47,6 +54,12 @@ function time(stamp) {
   if (Number.isNaN(date.getTime())) return 'invalid time';
   return (date.toDateString() === new Date().toDateString() ? clock : dayAndClock).format(date);
 }
+
+const isSeed = (entry) => SEED_STAMPS.includes(entry.stamp);
+
+const formatWritten = (entry) => (isSeed(entry) ? 'initial value' : time(entry.stamp));
+
+const formatExpiry = (entry) => (entry.expiry ? time(entry.expiry) : 'never');
 
 /** Matches characters to show as symbols: control characters, direction marks, unusual spaces, and leading or trailing spaces. */
 const INVISIBLE = /^ +| +$|[\p{C}\p{Zl}\p{Zp}]|(?! )\p{Zs}/gu;

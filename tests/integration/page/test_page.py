@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from gossip.keyspace.attributes import make_attributes
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import SORTED_SET
@@ -321,3 +322,16 @@ def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Brows
     assert len(browser.texts("#change-rows li")) == 100
     assert len(browser.texts("#key-rows li")) == 50
     assert min(longest) < max(1000, 5 * longest_idle), "milliseconds between two frames"
+
+
+def test_initial_values_have_no_date(browser: Browser, node: FakeNode) -> None:
+    browser.open(node.url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    browser.wait_for_text("#found", "no keys")
+    node.store.seed({b"flag": (b"on", b""), b"offer": (b"on", make_attributes(2 * 10**15))})
+    node.store.changes.notify()
+    browser.wait(lambda: browser.texts("#key-rows time") == ["initial value"] * 2, "the keys")
+    browser.wait(lambda: browser.texts("#change-rows time") == ["initial value"] * 2, "the changes")
+    browser.element("#key-rows summary").click()
+    details = ["flag", "on", "initial value", "SEED_FILE", "never", "string"]
+    browser.wait(lambda: browser.texts("#key-rows dd") == details, "the details")

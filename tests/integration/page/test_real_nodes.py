@@ -83,6 +83,22 @@ def test_ttl_counts_down_by_the_nodes_clock(browser: Browser, nodes: list[Runnin
     requests.delete(f"{nodes[1].url}/map?k=flag&k=lease&k=session&wait=all", timeout=5)
 
 
+def test_renewed_key_shows_its_new_ttl(browser: Browser, nodes: list[RunningNode]) -> None:
+    put(nodes[0], {"flag": "on"})
+    requests.put(f"{nodes[0].url}/map/online?ttl=3000", b"ann", timeout=5)
+    browser.open(nodes[0].url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    browser.wait_for_text("#found", "2 keys")
+    browser.element("#key-rows li:last-child summary").click()
+    browser.wait_for_text("#key-rows", "Expires")
+    details = browser.texts("#key-rows dd")
+    requests.post(f"{nodes[0].url}/map?k=online&renew={14 * 86400 + 1800}", timeout=5)
+    browser.wait(lambda: browser.texts("#key-rows .ttl") == ["none", "14 d"], "the new TTL")
+    assert browser.texts("#key-rows dd") != details
+    assert browser.text("#changes-state") == "no changes yet"
+    requests.delete(f"{nodes[0].url}/map?k=flag&k=online&wait=all", timeout=5)
+
+
 def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
