@@ -56,6 +56,15 @@ def test_later_seed_file_adds_values_but_changes_none(tmp_path: Path, old: str, 
         wait_until(lambda: get_from_client_port(peer, "/map?k=flag&k=added") == values)
 
 
+def test_changed_initial_value_is_among_the_warnings(tmp_path: Path) -> None:
+    before, after = tmp_path / "before.json", tmp_path / "after.json"
+    before.write_text('{"flags/a": {"value": "off"}}')
+    after.write_text('{"flags/a": "on"}')
+    with running(SEED_FILE=str(before)) as peer, running(SEED_FILE=str(after), PEERS=address(peer)) as node:
+        wait_until(lambda: "gossipcar.py put flags/a on" in get_from_client_port(node, "/stats")[1])
+        assert "SEED_FILE" not in get_from_client_port(peer, "/stats")[1]
+
+
 @pytest.mark.parametrize(
     ("content", "reason"),
     [

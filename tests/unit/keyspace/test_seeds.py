@@ -1,0 +1,73 @@
+"""The warning about initial values that differ between the map and SEED_FILE."""
+
+import pytest
+
+from gossip.keyspace.seeds import Seeds
+from tests.unit.frontends.http.api import Api
+
+
+def seeded(values):
+    api = Api()
+    api.store.seed({key.encode(): (value.encode(), b"") for key, value in values.items()})
+    return api
+
+
+def started(in_map, in_file):
+    api = seeded(in_map)
+    seeds = Seeds(api.store, [*seeded(in_file).store.items()])
+    seeds.add_missing()
+    seeds.check()
+    return api, seeds
+
+
+def test_changed_keys_are_logged_once_and_named_until_they_are_written(caplog):
+    old = {"flags/a": "off", "b": "1", "c": "1", "same": "1"}
+    api, seeds = started(old, old | {"flags/a": "on", "b": "2", "c": "3", "added": "1"})
+    assert "for 'b', 'c', 'flags/a', " in seeds.warning
+    logged = [("initial values differ from SEED_FILE", seeds.warning)]
+    api.delete("/map/b")
+    api.post("/add?k=c&n=1")
+    seeds.check()
+    assert seeds.warning == (
+        "the map keeps other initial values than SEED_FILE has for 'flags/a', until all pods are lost; "
+        "to set one now, run `python gossipcar.py put flags/a on`"
+    )
+    api.put("/map/flags/a", b"off")
+    seeds.check()
+    assert seeds.warning == ""
+    assert [(record.message, record.problem) for record in caplog.records] == logged
+
+
+def test_initial_value_that_arrives_later_is_named():
+    # Nodes that start apart, such as in a partition, agree on either value.
+    nodes = [started({}, {"a": value}) for value in ("on", "off")]
+    for (api, seeds), (other, _) in zip(nodes, nodes[::-1], strict=True):
+        api.store.merge(other.store.items())
+        seeds.check()
+    assert sorted("'a'" in seeds.warning for _, seeds in nodes) == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "arguments"),
+    [
+        ("db/password", "s3cret", "db/password VALUE"),
+        ("flags/a b", "true", "'flags/a b' true"),
+        ("-a", "off", "-- -a off"),
+        ("a\x1b", "1", "KEY VALUE"),
+        ("a" * 101, "1", "KEY VALUE"),
+    ],
+)
+def test_command_suits_a_shell_and_shows_no_secret(key, value, arguments):
+    _, seeds = started({key: "old"}, {key: value})
+    assert seeds.warning.endswith(f" put {arguments}`")
+    assert seeds.warning.isprintable()
+
+
+def test_large_file_is_named_in_part_and_compared_less_often(monkeypatch):
+    monkeypatch.setattr("gossip.keyspace.seeds._KEYS_PER_SECOND", 20)
+    keys = [f"{number:02}" for number in range(25)]
+    api, seeds = started(dict.fromkeys(keys, "old"), dict.fromkeys(keys, "new"))
+    api.put("/map/00")
+    for names in ("'19' and 5 more", "'20' and 4 more"):
+        seeds.check()
+        assert names in seeds.warning
