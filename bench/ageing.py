@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.common import argument_parser, machine, print_cells, print_table_head, verdict
-from tests.support.ageing.run import AgeingCluster, Hour
+from tests.support.ageing.run import POLICIES, AgeingCluster, Hour
 from tests.support.ageing.workloads import Cache, Counters, FillAndEmpty, Sessions, ShortLived, Transactions, Workload
 from tests.support.nodes import ROOT
 from tests.support.probes import MIB
@@ -62,7 +62,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("workloads", nargs="*", help=f"the workloads, by default all: {', '.join(WORKLOADS)}")
     parser.add_argument("--hours", type=int, help="by default 20 to 200, which take minutes")
     parser.add_argument("--scale", type=float, default=1, help="factor for the traffic of an hour; default 1")
-    parser.add_argument("--policy", choices=("volatile-lru", "allkeys-lru"), default="volatile-lru")
+    parser.add_argument("--policy", choices=POLICIES, default="volatile-lru")
     parser.add_argument("--root", type=Path, default=ROOT, help="folder with the nodes' code; default this checkout")
     options = parser.parse_args(arguments)
     if unknown := {*options.workloads} - {*WORKLOADS}:

@@ -191,7 +191,11 @@ class Import:
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"
             status = fail(f"too few peers acked the keys in time; {advice}", NEGATIVE)
-        if evicted := int(self._client.stats().get("nEvictions", 0)) - self._evictions_before:
+        stats = self._client.stats()
+        evicted = int(stats.get("nEvictions", 0)) - self._evictions_before
+        if evicted and stats.get("cachePrefixes"):
+            warn(f"the map is full, and has evicted {count_keys(evicted)} from the cache")
+        elif evicted:
             advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
             status = fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)
         return status

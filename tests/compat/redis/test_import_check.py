@@ -201,7 +201,7 @@ def test_advised_cache_prefix_keeps_the_sessions_beside_a_cache_that_overflows_t
     assert "(default), CACHE_PREFIXES=db1:\n" in source.report
     with RunningNode("--redis-port=0", "--max-store-bytes=512Ki", "--cache-prefixes=db1:") as node:
         imported = run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
-        assert imported[1] == b"imported 330 keys\n"
+        assert imported[:2] == (0, b"imported 330 keys\n")
         with redis.Redis("127.0.0.1", node.redis_port) as client:
             assert client.dbsize() == 300
 

@@ -12,7 +12,7 @@ import yaml
 from tests.integration.metrics.promtool import promtool
 from tests.integration.metrics.scraping import scrape
 from tests.support.ageing.pod import Pod
-from tests.support.ageing.run import AgeingCluster
+from tests.support.ageing.run import POLICIES, AgeingCluster
 from tests.support.ageing.workloads import Cache, Counters, FillAndEmpty, Sessions, ShortLived, Transactions
 from tests.support.nodes import ROOT
 
@@ -63,7 +63,7 @@ def minutes(name: str, by_hour: dict[int, float]) -> str:
 @pytest.mark.early
 @pytest.mark.ordinary_cases("volatile-lru-application")
 @pytest.mark.parametrize("workload", WORKLOADS)
-@pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
+@pytest.mark.parametrize("policy", POLICIES)
 def test_old_node_costs_what_a_new_one_costs(policy: str, workload: str, tmp_path: Path) -> None:
     history, hours = History(), []
     with AgeingCluster(tmp_path, WORKLOADS[workload](), policy) as cluster:

@@ -14,6 +14,11 @@ from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
 from tests.support.probes import resident
 
+POLICIES = {
+    "volatile-lru": {"EVICTION_POLICY": "volatile-lru"},
+    "allkeys-lru": {"EVICTION_POLICY": "allkeys-lru"},
+    "cache-prefixes": {"CACHE_PREFIXES": "cache:"},
+}
 PROBE = "probe:counter"
 """The counter whose increments are measured. Each pod increments it each hour."""
 _TURN = 25
@@ -54,7 +59,7 @@ class AgeingCluster:
             "PEER_SECRET_FILE": str(folder / "secret"),
             "GOSSIP_INTERVAL": "0.2",
             "TOMBSTONE_TTL": str(4 * 3600),  # so that the tombstones level off within the first hours
-            "EVICTION_POLICY": policy,
+            **POLICIES[policy],
             "MAX_STORE_BYTES": str(max(workload.store_bytes for workload in workloads)),
         }
         self._names = (f"pod-{number}" for number in itertools.count())

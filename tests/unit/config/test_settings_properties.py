@@ -74,3 +74,11 @@ def test_any_text_is_read_or_refused(name: str, text: str) -> None:
         return
     (shown,) = (str(values[name]) for values in settings.by_source().values() if name in values)
     assert value_of(name, shown) == getattr(settings, name.lower()), "the log shows a form that has the same value"
+
+
+@given(
+    st.lists(st.sampled_from(["db1:", "cache/", ":1:views.", "{größe}"]), min_size=1),
+    st.sampled_from([",", " , ", ",\r\n", "\n", '", "', ",\u00a0"]),
+)
+def test_cache_prefixes_have_the_same_value_in_each_order_and_spacing(prefixes: list[str], separator: str) -> None:
+    assert value_of("CACHE_PREFIXES", separator.join(prefixes)) == tuple(sorted({*prefixes}))

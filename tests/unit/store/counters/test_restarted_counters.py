@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.keyspace.policy import PROTECTED
 from gossip.store.entries.entry import Entry
 from gossip.store.retention.tombstones import encode_watermark
 from gossip.store.store import Store
@@ -88,6 +89,32 @@ def test_shed_tombstone_of_a_peer_does_not_reset_the_next_window() -> None:
     push(stores.b, stores.a)
     for other in (stores.b, stores.c):
         other.merge([*stores.a.items()])
+    stores.converge()
+    assert stores.states() == {(b"1", 30)}
+
+
+@pytest.mark.parametrize("peer_sends_first", [False, True])
+def test_shed_tombstone_does_not_reset_the_next_window_of_a_protected_counter(peer_sends_first: bool) -> None:
+    """Its anchor has no last use, and its tombstone is in the pool of deletes."""
+    stores = Stores()
+
+    def begin_window(end: int) -> None:
+        run(stores.a, INCR)
+        stores.a.change_attributes(KEY, lambda entry: PROTECTED.with_expiry(entry, at(end)))
+
+    for start in (0, 10):
+        begin_window(start + 5)
+        stores.converge()
+        stores.move_to(start + 10)
+    watermark = Entry(stores.a.clock.issue(), stores.a.node_id, None, encode_watermark(at(15)))
+    for store in stores.all:
+        store.merge([(store.tombstones.deletes.watermark_key, watermark)])
+    stores.a.remove_expired()
+    assert stores.a.get_stored(KEY) is None
+    begin_window(30)
+    if peer_sends_first:
+        push(stores.b, stores.a)
+    push(stores.a, stores.b, stores.c)
     stores.converge()
     assert stores.states() == {(b"1", 30)}
 
