@@ -7,6 +7,7 @@ from itertools import islice
 
 from gossip.keyspace.keys import is_internal
 from gossip.store.entries.attributes import has_revision
+from gossip.store.entries.entry import entry_size
 from gossip.store.outbox import BATCH_KEYS, GROUP_KEYS
 from gossip.store.store import Store
 from gossip.sync.push.acks import Acks, PendingWrite
@@ -62,6 +63,11 @@ class WriteRecord:
         for key in keys:
             self._pending[key] = None
 
+    @property
+    def has_room_for_fills(self) -> bool:
+        """Whether the background push keeps up with the writes that `waive_acks` has left to it."""
+        return self._store.outbox.has_room_for_fills
+
     def waive_acks(self, key: bytes, earlier_count: int) -> None:
         """Leaves the latest write, of `key`, to the background push, so that only Redis' WAIT waits for its acks.
 
@@ -70,6 +76,8 @@ class WriteRecord:
         self.count = earlier_count
         self._pending.pop(key, None)
         self.add_unacked((key,))
+        if entry := self._store.get_stored(key):
+            self._store.outbox.count_fill(entry_size(key, entry))
 
     def claim(self) -> None:
         """Takes the client's writes so far out of the outbox, the queue of background pushes to peers.

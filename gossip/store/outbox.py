@@ -30,6 +30,11 @@ MAX_FULL_BATCHES = 13_000
 """Limit on the batches, usually of `BATCH_KEYS` each, that wait for replication. They take about 16 MB at most, as they
 only refer to the store's keys. A key that has left the store meanwhile takes its own bytes in addition."""
 
+MAX_FILL_BYTES = 4 * 2**20
+"""Bytes of fills, since the outbox was last emptied, from which further fills wait for acks. This backpressure keeps
+writers from outrunning the replication, and from delaying the acks of other writes."""
+_FILL_OVERHEAD_BYTES = 256
+
 
 class Outbox:
     """Queues written keys for replication, in batches. The store calls `add` and `postpone` with its lock held; other
@@ -48,6 +53,7 @@ class Outbox:
         """The keys that `add` ignores for now (`withholding`)."""
         self._took_latest = False
         """Whether `take` last returned `_latest`. It alternates with the backlog."""
+        self._fill_bytes = 0
         self._wake: Callable[[], None] | None = None
 
     def start(self, wake: Callable[[], None]) -> None:
@@ -146,9 +152,12 @@ class Outbox:
         with self._lock:
             if self._full_batches and (self._took_latest or not self._latest):
                 self._took_latest = False
-                return self._full_batches.pop().copy()  # `_claim_bulk` may still change the batch
-            keys, self._latest = [*self._latest], {}
-            self._took_latest = True
+                keys = self._full_batches.pop().copy()  # `_claim_bulk` may still change the batch
+            else:
+                keys, self._latest = [*self._latest], {}
+                self._took_latest = True
+            if not self.has_keys:
+                self._fill_bytes = 0
             return keys
 
     def take_all(self) -> list[bytes]:
@@ -156,7 +165,7 @@ class Outbox:
         with self._lock:
             batches = [*self._full_batches, self._claimed, self._latest]
             self._full_batches.clear()
-            self._claimed, self._latest = {}, {}
+            self._claimed, self._latest, self._fill_bytes = {}, {}, 0
         return [*chain(*batches)]
 
     @property
@@ -169,10 +178,15 @@ class Outbox:
         """Whether there is a backlog, as during a bulk load."""
         return bool(self._full_batches)
 
+    def count_fill(self, size: int) -> None:
+        """Counts a fill of `size` bytes, whose key was just added, towards `MAX_FILL_BYTES`."""
+        with self._lock:
+            self._fill_bytes += size + _FILL_OVERHEAD_BYTES
+
     @property
-    def backlog_keys(self) -> int:
-        """An upper bound for the number of keys in the backlog."""
-        return len(self._full_batches) * BATCH_KEYS
+    def has_room_for_fills(self) -> bool:
+        """Whether the replication keeps up with the fills."""
+        return self._fill_bytes < MAX_FILL_BYTES or not self.has_keys
 
     def __iter__(self) -> Iterator[bytes]:
         """Yields all keys that wait for replication now, latest batch first."""

@@ -6,7 +6,6 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.clock import MICROS
-from gossip.keyspace import executor
 from gossip.store.table import StoreLimits
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.frontends.memcached.serving import Memcached
@@ -287,9 +286,11 @@ def test_write_during_the_bootstrap_is_no_fill():
 
 
 @pytest.mark.slow
-def test_fills_wait_once_they_have_outrun_the_replication(cluster, monkeypatch):
-    monkeypatch.setattr(executor, "MAX_FILL_BACKLOG", 150)
-    cluster.first.store.outbox.start(wake=lambda: None)
+def test_fills_wait_while_they_have_outrun_the_replication(cluster):
+    outbox = cluster.first.store.outbox
+    outbox.start(wake=lambda: None)
     with Pod(cluster.first) as pod:
-        pod.redis.pipeline([("SET", f"cache/{number}", 1) for number in range(400)])
-    assert [node.store.key_count for node in cluster.nodes] == [400, 250, 250]
+        for turn in "ab":
+            pod.redis.pipeline([("SET", f"cache/{turn}{number}", bytes(1_000_000)) for number in range(7)])
+            assert len(outbox.take()) == 5
+    assert [node.store.key_count for node in cluster.nodes] == [14, 4, 4]
