@@ -1,25 +1,91 @@
 """Measures the cost of clients of `GET /watch`: memory per watcher, and CPU and GET latency during steady writes.
 
-All watchers are connections of one separate process, which only reads.
+All watchers are connections of one separate process, which only reads. The first rows are for a watch with `values=1`.
 """
 
 import argparse
+import json
 import selectors
 import socket
 import subprocess
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from statistics import median
+from urllib.request import urlopen
 
 from bench.common import PacedWrites, argument_parser, child_command, percentile_99, print_target_head, print_target_row
 from bench.measurement import cpu_seconds
 from tests.support.load import Client
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.probes import KIB, resident
+from tests.support.watcher import Watcher
 
 MAX_KIB_PER_WATCHER = 100.0
 MAX_GET_P99_MS = 10.0
 MAX_COST_OF_OTHER_KEYS = 1.5
+MAX_COST_OF_VALUES = 1.5
+MAX_WAIT_MS = 100.0
+
+
+def count_paged(url: str) -> int:
+    """Reads and parses the values in the largest pages of `/keys`, and returns their number."""
+    count, after = 0, ""
+    while after is not None:
+        with urlopen(f"{url}/keys?prefix=config/&values=1&limit=10000&after={after}") as response:
+            page = json.load(response)
+        count, after = count + len(page["entries"]), page["next"]
+    return count
+
+
+def count_watched(url: str) -> int:
+    """Reads and parses the events of a watch up to `synced`, and returns the number of values."""
+    with Watcher(url, "?prefix=config/&values=1") as watcher:
+        return [*iter(lambda: watcher.next().name, "synced")].count("put")
+
+
+def measure_values(count: int) -> None:
+    """Prints how long other clients wait while a watch brings values, and how long it takes compared with paging."""
+    with RunningNode() as node:
+        for first in range(0, count, 1000):
+            values = {f"config/{number}": {"value": "v" * 100} for number in range(first, min(count, first + 1000))}
+            urlopen(f"{node.url}/map", json.dumps(values).encode()).close()
+        measure_waits(node)  # first, so that it includes building the index of keys
+        seconds: dict[object, list[float]] = {count_paged: [], count_watched: []}
+        for read in (count_paged, count_watched) * 3:
+            start = time.perf_counter()
+            assert read(node.url) == count
+            seconds[read].append(time.perf_counter() - start)
+    paged, watched = map(median, seconds.values())
+    print_target_row(f"{count:,} values from /keys", paged, "s", digits=2)
+    print_target_row(f"{count:,} values from /watch", watched, "s", digits=2)
+    print_target_row("values from /watch, relative to /keys", watched / paged, "times", MAX_COST_OF_VALUES, digits=2)
+
+
+def measure_waits(node: RunningNode) -> None:
+    """Prints the longest wait for a GET and for a watcher's event, while another process watches with `values=1`."""
+    reader, writer = Client(node), Client(node)
+
+    def longest_ms(action: Callable[[], object]) -> float:
+        longest = 0.0
+        while child.poll() is None:
+            start = time.perf_counter()
+            action()
+            longest = max(longest, time.perf_counter() - start)
+            time.sleep(0.001)
+        return longest * 1000
+
+    with (
+        Watcher(node.url, "?k=other") as other,
+        subprocess.Popen(child_command("watchers", "--watch-values", node.url)) as child,
+        ThreadPoolExecutor(2) as threads,
+    ):
+        actions = (lambda: reader.get("config/0"), lambda: (writer.put("other", "v"), other.next()))
+        get, event = threads.map(longest_ms, actions)
+    assert child.returncode == 0
+    print_target_row("GET while a watch brings the values, maximum", get, "ms", MAX_WAIT_MS)
+    print_target_row("from a write to another watcher's event meanwhile, maximum", event, "ms", MAX_WAIT_MS)
 
 
 def measure_other_keys(watchers: int, per_second: float, seconds: float) -> None:
@@ -86,12 +152,18 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--watchers", type=int, default=200, help="default 200")
     parser.add_argument("--rate", type=float, default=1000, help="writes per second; default 1000")
     parser.add_argument("--seconds", type=float, default=10.0, help="duration of the writes; default 10")
+    parser.add_argument("--values", type=int, default=100_000, help="values that a watch brings; default 100000")
+    parser.add_argument("--watch-values", help=argparse.SUPPRESS)
     parser.add_argument("--watch", nargs=2, type=int, help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     if options.watch:
         watch(*options.watch)
         return
+    if options.watch_values:
+        count_watched(options.watch_values)
+        return
     print_target_head()
+    measure_values(options.values)
     measure_other_keys(options.watchers, options.rate, options.seconds)
     with RunningNode() as node:
         measure_reads(node, "no watchers", options.rate, options.seconds, at_most=None)

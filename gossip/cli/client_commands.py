@@ -168,7 +168,7 @@ def run_keys(client: Client, args: Namespace) -> int:
 def run_watch(client: Client, args: Namespace) -> int:
     """Runs `gossipcar watch`: prints a line of JSON for each change, until Ctrl-C."""
     signal.signal(signal.SIGINT, lambda *_: sys.exit(DONE))
-    for event in client.watch(*args.keys, prefix=args.prefix):
+    for event in client.watch(*args.keys, prefix=args.prefix, values=args.values):
         write_line(json.dumps({"event": event.kind, "id": event.id, **event.data}))
     return DONE
 

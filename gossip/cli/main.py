@@ -249,6 +249,7 @@ def _parser(with_node_settings: bool) -> _Parser:
     watch.add_argument(
         "--prefix", type=_key, action="append", default=[], help="watch keys that begin with this text; can be repeated"
     )
+    watch.add_argument("--values", action="store_true", help="first print the current values, then the event synced")
 
     publish = add_client("publish", client_commands.run_publish, "Publish a message to a pub/sub channel, in all pods.")
     publish.add_argument("channel", metavar="CHANNEL", type=_key)

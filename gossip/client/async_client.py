@@ -204,12 +204,17 @@ class AsyncClient(ComputingOperations):
                 with suppress(asyncio.CancelledError):
                     await task
 
-    def watch(self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None) -> "AsyncWatch":
+    def watch(
+        self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None, values: bool = False
+    ) -> "AsyncWatch":
         """Returns an async iterator over changes of `keys` and of keys with a `prefix`, or else of all keys.
 
         Use it in an `async with` block. With `since`, the `id` of an event, the watch resumes after that event.
+        With `values`, it begins with `reset`, a `put` for each key, and `synced`, and repeats these after a gap.
         """
-        return AsyncWatch(self._connections, target("/watch", k=keys, prefix=prefix), since)
+        return AsyncWatch(
+            self._connections, target("/watch", k=keys, prefix=prefix, values=1 if values else None), since
+        )
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None

@@ -152,10 +152,13 @@ class Client(Closing):
         refuse_coroutine_function(callback)
         return Mirror(self._operations, self.watch(prefix=prefix), prefix, callback)
 
-    def watch(self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None) -> "Watch":
+    def watch(
+        self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None, values: bool = False
+    ) -> "Watch":
         """Iterates over changes of `keys` and of keys that start with a `prefix`; without either, over all changes.
 
         The watch reports changes made after this call. With `since`, the `id` of an event, it resumes after that event.
+        With `values`, it begins with `reset`, a `put` for each key, and `synced`, and repeats these after a gap.
 
         >>> with client.watch("door") as events:
         ...     _ = client.put("door", "open")
@@ -163,7 +166,7 @@ class Client(Closing):
         ...     event.kind, event.key, event.entry.value
         ('put', 'door', b'open')
         """
-        return Watch(self._connections, target("/watch", k=keys, prefix=prefix), since)
+        return Watch(self._connections, target("/watch", k=keys, prefix=prefix, values=1 if values else None), since)
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None

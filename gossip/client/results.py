@@ -147,7 +147,8 @@ class Event(NamedTuple):
     """A change of the map, as `Client.watch` yields it: a write, a delete, or a signal that changes were missed."""
 
     kind: str
-    """`put`, `delete` or `reset`. After a `reset`, read your keys again: the watch may have missed changes."""
+    """`put`, `delete`, `reset` or `synced`. After a `reset`, read your keys again: the watch may have missed changes.
+    A watch with `values` brings them itself, followed by `synced`."""
     id: str
     """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]
@@ -155,7 +156,7 @@ class Event(NamedTuple):
 
     @property
     def key(self) -> str | None:
-        """The key that was written or deleted. None for a `reset` event, which signals missed changes."""
+        """The key that was written or deleted. None for `reset` and `synced`."""
         return self.data.get("key")
 
     @property

@@ -8,11 +8,13 @@ Invariants:
 
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, entry_size
+from gossip.store.trackers import Tracker, Trackers, Write
 
 MAX_CHANGES = 10_000
 """Maximum number of changes in the change log."""
@@ -43,6 +45,7 @@ class Changes:
         """The sequence number of the latest change; 0 before the first change."""
         self._lock = lock
         self._changes: deque[Change] = deque()
+        self._trackers = Trackers()
         self._bytes = 0
         self._large_number = self._large_bytes = 0
         """The sequence number and the size of the latest large change; the size is 0 unless it is in the log."""
@@ -76,6 +79,8 @@ class Changes:
     def _add(self, key: bytes, entry: Entry) -> None:
         self.latest += 1
         self._changes.append(Change(self.latest, key, entry))
+        if self._trackers.active:
+            self._trackers.note(client_key(key), entry)
         size = entry_size(key, entry)
         self._bytes += size
         if size > LARGE_CHANGE_BYTES:
@@ -92,6 +97,7 @@ class Changes:
         with self._lock:
             self.latest += 1
             self._changes.clear()
+            self._trackers.drop(*self._trackers.active)
             self._bytes = self._large_bytes = 0
             self._unannounced = True
         self.notify()
@@ -112,6 +118,41 @@ class Changes:
             if not first <= number <= self.latest:
                 return None
             return [self._changes[at - first] for at in range(number, min(until, number + limit, self.latest))]
+
+    def has_all_after(self, number: int) -> bool:
+        """Returns whether the log still holds each change with a sequence number above `number`."""
+        return self.since(number, number, 0) is not None
+
+    def track(self, includes: Callable[[bytes], bool]) -> Tracker:
+        """Returns a tracker of the keys that `includes` accepts. It costs each write a call, until `untrack`."""
+        tracker = Tracker(includes)
+        with self._lock:
+            self._trackers.add(tracker)
+        return tracker
+
+    def untrack(self, tracker: Tracker) -> None:
+        """Undoes `track`."""
+        with self._lock:
+            self._trackers.drop(tracker)
+
+    @property
+    def tracker_count(self) -> int:
+        """Number of active trackers."""
+        return len(self._trackers.active)
+
+    def is_tracking(self, tracker: Tracker) -> bool:
+        """Returns False if the tracker has missed changes, because it grew too large or the log was reset."""
+        return tracker in self._trackers.active
+
+    def take_tracked(self, tracker: Tracker) -> tuple[int, Iterator[tuple[bytes, Write]]]:
+        """Returns the latest sequence number, and an iterator that removes the tracker's keys up to that change."""
+
+        def pop() -> tuple[bytes, Write] | None:
+            with self._lock:
+                return self._trackers.pop(tracker) if tracker.changed else None
+
+        with self._lock:
+            return self.latest, islice(iter(pop, None), len(tracker.changed))
 
     def notify(self) -> None:
         """Wakes the watchers, if they wait for a change and there is one. Call this without the store's lock."""

@@ -141,6 +141,23 @@ class Store:
             if self.get_stored(key) == stored:  # otherwise a write raced with summing the counter, so read again
                 return visible
 
+    def get_settled(self, key: bytes) -> Entry | None:
+        """Returns the entry that a client sees, for a watcher that learns of all later values from the change log.
+
+        An expired or flushed value is removed at once. Otherwise a peer's late renewal could revive it, and renewals
+        are not logged.
+        """
+        if key not in self.counter_keys and (entry := self.get(key)):
+            return entry
+        with self.lock:
+            self._table.catch_up([key])
+            stored = self._table.find(key)
+            entry = self._visible(key, stored)
+            if entry is None and stored and stored.value is not None:
+                self.expiry.expire([key], self.clock.wall())
+        self.changes.notify()
+        return entry
+
     def get_stored(self, key: bytes) -> Entry | None:
         """Returns the key's stored entry, even a tombstone or an expired value; None if it has none or was flushed."""
         if not self.cache.is_flushing:
@@ -198,6 +215,10 @@ class Store:
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
         """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Some may have no value."""
         return self._listing.sorted.keys_from(first, limit, exclusive)
+
+    def request_key_index(self) -> bool:
+        """Returns whether the index is complete that makes `keys_from` fast. If not, has a thread build it."""
+        return self._listing.sorted.request_index() is not None
 
     def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
         """Returns about `count` wanted keys from `cursor` on, unordered, and the next cursor; 0 at the end.

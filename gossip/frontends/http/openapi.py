@@ -241,7 +241,7 @@ def _import_records(query: Query) -> Spec:
 
 def _watch(query: Query) -> Spec:
     parameters = [*query[:3], _parameter("Last-Event-ID", STRING, "same as `since`", place="header"), *query[3:]]
-    responses = {200: _response("a stream of the events `put`, `delete` and `reset`", {EVENTS: STRING})}
+    responses = {200: _response("a stream of the events `put`, `delete`, `reset` and `synced`", {EVENTS: STRING})}
     return _operation("watch", "Watch changes, as server-sent events", parameters, responses, 422)
 
 

@@ -146,6 +146,7 @@ WATCH = (
         {"type": "number", "minimum": 0, "maximum": round(MAX_POLL_SECONDS)},
         "long poll: return after the first events, or after this time in seconds",
     ),
+    Parameter("values", SWITCH, "`1` to get the current values and `synced` after each `reset`; not with `timeout`"),
 )
 PUBLISH = (Parameter("channel", _CHANNEL, "the channel", required=True),)
 SUBSCRIBE = (

@@ -3,12 +3,14 @@
 `gossip.frontends.http.formats.events` encodes the events, and `gossip.net.http.streaming` sends them.
 """
 
+import math
 from collections.abc import Callable
 
 from gossip.frontends.http.formats.events import EventEncoder
-from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_seconds
+from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_seconds, parse_switch
 from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.services import ApiServices
+from gossip.frontends.http.snapshot import Snapshot
 from gossip.keyspace.executor import Executor
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
@@ -20,6 +22,7 @@ KEEPALIVE_SECONDS = 15.0
 MAX_POLL_SECONDS = 300.0
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
+_INDEX_POLL_SECONDS = 0.01
 
 _FILTER_BYTES = 120
 """Estimated memory overhead in bytes of one watched key or prefix, in addition to its length."""
@@ -73,18 +76,20 @@ class Watcher:
         """
         if self._is_asleep:  # woken by its deadline, so no change so far concerns it
             self._is_asleep, self.last = False, self.events.until
-        encoded, is_bootstrapping = b"", self._executor.read_delay_reason() is not None
-        if not is_bootstrapping:
-            encoded, self.last = self.events.since(self.last, self._filter)
+        is_bootstrapping = self._executor.read_delay_reason() is not None
+        encoded, pause_seconds = (b"", _BOOTSTRAP_POLL_SECONDS) if is_bootstrapping else self._next_events()
         if not encoded and now >= self._keepalive_at:
             encoded = self.events.keepalive(self.last)
         if encoded:
             self._keepalive_at = now + KEEPALIVE_SECONDS
             self.ended = self._polls
-        self.deadline = (
-            min(self._keepalive_at, now + _BOOTSTRAP_POLL_SECONDS) if is_bootstrapping else self._keepalive_at
-        )
+        self.deadline = min(self._keepalive_at, now + pause_seconds)
         return encoded
+
+    def _next_events(self) -> tuple[bytes, float]:
+        """Returns the next events, and the seconds after which there may be more even if the map doesn't change."""
+        encoded, self.last = self.events.since(self.last, self._filter)
+        return encoded, math.inf
 
     def sleep(self, wake: Callable[[], object]) -> bool:
         """Lets the watcher sleep if it has seen all changes. Returns whether it does."""
@@ -107,6 +112,44 @@ class Watcher:
             self.events.unsubscribe(self._filter, self._wake)
 
 
+class ValuesWatcher(Watcher):
+    """A watcher that gets a snapshot instead of each bare `reset`. During a snapshot, `last` is None."""
+
+    def __init__(self, services: ApiServices, filter: WatchFilter, last: int | None) -> None:
+        # A logged value may be older than the snapshot's.
+        super().__init__(services.events, filter._replace(is_current=True), last, None, services.executor)
+        self._services = services
+        self._snapshot: Snapshot | None = None
+        self._has_had_slice = False
+
+    def _next_events(self) -> tuple[bytes, float]:
+        if page := self.events.page_after(self.last, self._filter):
+            encoded, self.last = page
+            return encoded, math.inf
+        if self._has_had_slice:  # the streaming thread turns to other streams only after an empty chunk
+            self._has_had_slice = False
+            return b"", 0
+        if self._snapshot is None or self._snapshot.is_lost:
+            self._end_snapshot()
+            self._snapshot = Snapshot(self._services, self._filter)
+        encoded, self.last = self._snapshot.next_slice(), self._snapshot.synced_at
+        if self.last is not None:
+            self._end_snapshot()
+            return encoded, 0
+        self._has_had_slice = bool(encoded)
+        return encoded, _INDEX_POLL_SECONDS if self._snapshot.awaits_index else 0
+
+    def _end_snapshot(self) -> None:
+        if self._snapshot:
+            self._snapshot.close()
+            self._snapshot = None
+
+    def close(self) -> None:
+        """Ends the watcher's snapshot and subscription."""
+        self._end_snapshot()
+        super().close()
+
+
 def watch(services: ApiServices, request: Request) -> Response:
     """Starts a stream or a long poll of changes, by raising a StreamResponse for the streaming thread to send."""
     head, events = request.head, services.events
@@ -114,9 +157,16 @@ def watch(services: ApiServices, request: Request) -> Response:
     prefixes = tuple(prefix.encode() for prefix in all_values(head.query, "prefix"))
     last_id = head.headers.get(b"last-event-id", b"").decode("latin-1") or parameters.get("since")
     poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
+    with_values = parse_switch(parameters, "values", "the stream begins with the current values")
+    if with_values and poll_until is not None:
+        raise HttpError(422, "a long poll ends after its first events, so it can't bring the values; leave timeout out")
     services.store.changes.start(services.streamer.wake)
-    last = events.parse_id(last_id) if last_id else services.store.changes.latest
-    watcher = Watcher(events, WatchFilter(frozenset(keys), prefixes), last, poll_until, services.executor)
+    filter = WatchFilter(frozenset(keys), prefixes)
+    if with_values:
+        watcher: Watcher = ValuesWatcher(services, filter, events.parse_id(last_id or ""))
+    else:
+        last = events.parse_id(last_id) if last_id else services.store.changes.latest
+        watcher = Watcher(events, filter, last, poll_until, services.executor)
     filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
     raise services.streamer.open(head, STREAM, watcher, filter_bytes)
 

@@ -137,9 +137,15 @@ class SortedKeys:
 
         The first call starts the thread that builds the index.
         """
-        if self._full_index:
+        if index := self.request_index():
             with self._table.lock:
-                return self._full_index.with_prefix(prefix, limit)
+                return index.with_prefix(prefix, limit)
+        return None
+
+    def request_index(self) -> KeyIndex | None:
+        """Returns the index if it is complete. Otherwise has a thread build it, and returns None."""
+        if self._full_index:
+            return self._full_index
         self._start()
         return None
 

@@ -59,7 +59,7 @@ class Expiry:
     def remove_due(self, now: UnixMicros) -> None:
         """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
         keys = self.queue.take(now, LOCK_BATCH_SIZE)
-        self._expire(keys or self.tombstones.take(now, LOCK_BATCH_SIZE, self._capacity.is_restrained), now)
+        self.expire(keys or self.tombstones.take(now, LOCK_BATCH_SIZE, self._capacity.is_restrained), now)
         self._drop_shed()
 
     def expire_early(self) -> bool:
@@ -70,10 +70,10 @@ class Expiry:
         # Write the dirty shards first, because they may extend a counter's TTL.
         self._counters.flush()
         keys = self.queue.take_until(now, LOCK_BATCH_SIZE)
-        self._expire(keys, now)
+        self.expire(keys, now)
         return bool(keys)
 
-    def _expire(self, keys: list[bytes], now: UnixMicros) -> None:
+    def expire(self, keys: list[bytes], now: UnixMicros) -> None:
         """Turns the keys' expired values into tombstones, and drops entries whose tombstone is no longer needed."""
         for key in keys:
             old = self._table.find(key)

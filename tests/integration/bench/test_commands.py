@@ -24,7 +24,7 @@ TINY_RUNS = {
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
     "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],
     "messages": ["--nodes=2", "--rates=100", "--seconds=0.2"],
-    "watchers": ["--watchers=2", "--rate=100", "--seconds=0.5"],
+    "watchers": ["--watchers=2", "--values=300", "--rate=100", "--seconds=0.5"],
     "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
     "delays": ["--keys=2000", "export", "GET"],
     "bootstrap": ["--entries=1000"],

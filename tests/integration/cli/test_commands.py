@@ -186,6 +186,18 @@ def test_watch_prints_events_until_ctrl_c(node: RunningNode) -> None:
     assert (last["event"], last["key"], last["base64"]) == ("put", "gate/1", "/w==")
 
 
+def test_watch_with_values_prints_them_first(node: RunningNode) -> None:
+    node.put("config/a", b"1")
+    with started_command("watch", "--values", "--prefix", "config/", "--url", node.url) as watching:
+        events = [json.loads(watching.stdout.readline()) for _ in range(3)]
+        watching.send_signal(signal.SIGINT)
+    assert [(event["event"], event.get("value")) for event in events] == [
+        ("reset", None),
+        ("put", "1"),
+        ("synced", None),
+    ]
+
+
 def test_url_flag_overrides_the_environment(node: RunningNode) -> None:
     assert run_command("http://localhost:1", "keys", "--url", node.url)[0] == 0
     assert run_command(node.url, "keys", "--url", "http://localhost:1")[0] == 3

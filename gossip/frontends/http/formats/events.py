@@ -5,6 +5,8 @@
 - Cost by concern: a watcher that has seen all changes *sleeps*. A change wakes only the watchers of its key.
 - Same cut-off: in each pass of the streaming thread, all watchers are served up to the same change, so that they can
   share pages.
+- No rollback: a filter that `is_current` never gets an older value of a key after a newer one. For that, all cached
+  events of a key share one read of it.
 - Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
 """
 
@@ -61,8 +63,10 @@ class EventEncoder:
         Maps (sequence number before the batch, key filter) to (encoded events, last sequence number covered), or to
         None if the store's change log no longer reaches back that far.
         """
-        self._encoded: dict[int, bytes] = {}
-        """Cached encoded events, by the sequence number of their change."""
+        self._encoded: dict[tuple[int, bool], bytes] = {}
+        """Cached encoded events, by the sequence number of their change and the filter's `is_current`."""
+        self._current: dict[bytes, Entry | None] = {}
+        """The current entries that the cached events have, by key; None for a key without a value."""
         self._encoded_bytes = 0
 
     def start_turn(self) -> None:
@@ -72,7 +76,7 @@ class EventEncoder:
         """
         self._store.flush_counters()
         self._previous_until, self.until = self.until, self._changes.wake_after_latest()
-        self._clear_cache()
+        self.clear_cache()
         self._matches = {}
         if self._watchers:
             self._wake_watchers()
@@ -112,6 +116,10 @@ class EventEncoder:
         changed. If `number` is None or too old for the change log, they are a `reset` event, which tells the client to
         read its keys again.
         """
+        return self.page_after(number, filter) or (self.encode(self.until, "reset", {}), self.until)
+
+    def page_after(self, number: int | None, filter: WatchFilter) -> tuple[bytes, int] | None:
+        """Returns the result of `since`, but None instead of a `reset` event."""
         while number is not None:
             if (number, filter) not in self._pages:
                 self._pages[number, filter] = self._encode_page(number, filter)
@@ -122,7 +130,7 @@ class EventEncoder:
             if encoded or reached == number:
                 return page
             number = reached
-        return self.encode(self.until, "reset", {}), self.until
+        return None
 
     def keepalive(self, number: int | None) -> bytes:
         """Returns a server-sent events comment that keeps an idle stream open.
@@ -138,6 +146,8 @@ class EventEncoder:
         Returns the events and the last sequence number that they cover; None if the change log no longer reaches back
         to `number`. Of several changes of one key in a batch, only the last becomes an event.
         """
+        if self._encoded_bytes >= _CACHED_EVENT_BYTES:
+            self.clear_cache()
         changes = self._matches.get(filter) if number == self._previous_until else None
         has_all_matches = changes is not None and len(changes) <= _PAGE_CHANGES
         changes = changes or self._changes.since(number, self.until, _PAGE_CHANGES)
@@ -152,7 +162,7 @@ class EventEncoder:
                 # Checked before encoding, too, so that only one large event is in memory at a time.
                 if events and size + len(change.entry.value or b"") > PAGE_BYTES:
                     break
-                event = self._encode_event(key, change)
+                event = self._encode_event(key, change, filter.is_current)
                 size += len(event)
                 if events and size > PAGE_BYTES:
                     break
@@ -171,41 +181,48 @@ class EventEncoder:
             return change.entry
         return self._store.get(key) or change.entry._replace(value=None)
 
-    def _encode_event(self, key: bytes, change: Change) -> bytes:
-        number = change.number
-        if number not in self._encoded:
-            if self._encoded_bytes >= _CACHED_EVENT_BYTES:
-                self._clear_cache()
-            entry = self._visible(key, change)
-            data: dict[str, object] = {"key": key.decode(errors="replace")}
-            if entry.value is None:
-                stamp, origin = write_of(entry)
-                data |= {"stamp": stamp, "origin": f"{origin:016x}"}
-                encoded = self.encode(number, "delete", data)
-            else:
-                event = io.BytesIO()
-                event.write(self._head(number, "put"))
-                write_entry(event, entry, data)
-                event.write(b"\n\n")
-                encoded = event.getvalue()
-            self._encoded[number] = encoded
-            self._encoded_bytes += len(encoded)
-        return self._encoded[number]
+    def _current_entry(self, key: bytes, change: Change) -> Entry:
+        if key not in self._current:
+            self._current[key] = self._store.get_settled(key)
+        return self._current[key] or change.entry._replace(value=None)
 
-    def encode(self, number: int, event: str, data: dict[str, object]) -> bytes:
+    def _encode_event(self, key: bytes, change: Change, is_current: bool) -> bytes:
+        encoded = self._encoded.get((change.number, is_current))
+        if encoded is None:
+            entry = self._current_entry(key, change) if is_current else self._visible(key, change)
+            encoded = self._encoded[change.number, is_current] = self.encode_entry(change.number, key, entry)
+            self._encoded_bytes += len(encoded)
+        return encoded
+
+    def encode_entry(self, number: int | None, key: bytes, entry: Entry) -> bytes:
+        """Returns a `put` event, or a `delete` event if the entry has no value. `encode` explains `number`."""
+        data: dict[str, object] = {"key": key.decode(errors="replace")}
+        if entry.value is None:
+            stamp, origin = write_of(entry)
+            return self.encode(number, "delete", data | {"stamp": stamp, "origin": f"{origin:016x}"})
+        event = io.BytesIO()
+        event.write(self._head(number, "put"))
+        write_entry(event, entry, data)
+        event.write(b"\n\n")
+        return event.getvalue()
+
+    def encode(self, number: int | None, event: str, data: dict[str, object]) -> bytes:
         """Returns one server-sent event of the type `event`, with `data` as JSON.
 
-        A client that resumes with the event's ID continues after the change with the sequence number `number`.
+        A client that resumes with the event's ID continues after the change with the sequence number `number`. If
+        `number` is None, it gets a `reset`.
         """
         return b"%b%b\n\n" % (self._head(number, event), json.dumps(data).encode())
 
-    def _head(self, number: int, event: str) -> bytes:
+    def _head(self, number: int | None, event: str) -> bytes:
         return b"id: %b\nevent: %b\ndata: " % (self._id(number), event.encode())
 
-    def _id(self, number: int) -> bytes:
-        return b"%016x-%d" % (self._store.node_id, number)
+    def _id(self, number: int | None) -> bytes:
+        return b"none" if number is None else b"%016x-%d" % (self._store.node_id, number)
 
-    def _clear_cache(self) -> None:
+    def clear_cache(self) -> None:
+        """Makes later events read their keys again."""
         self._pages.clear()
         self._encoded.clear()
+        self._current.clear()
         self._encoded_bytes = 0

@@ -1,7 +1,7 @@
 """The key filters of `GET /watch`, and an index that finds the filters that include a given key."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterator
 from typing import NamedTuple
 
 
@@ -10,13 +10,21 @@ class WatchFilter(NamedTuple):
 
     keys: frozenset[bytes] = frozenset()
     prefixes: tuple[bytes, ...] = ()
+    is_current: bool = False
+    """Whether an event has its key's current value, instead of the value that its change wrote."""
 
     def includes(self, key: bytes) -> bool:
         """Returns whether the client watches `key`."""
-        return key in self.keys or key.startswith(self.prefixes) or self == _ALL_KEYS
+        return key in self.keys or key.startswith(self.prefixes) or not (self.keys or self.prefixes)
 
+    def ranges(self) -> Iterator[tuple[bytes, bool]]:
+        """Yields (key or prefix, whether it is a prefix) in order, without the names that a prefix includes."""
+        prefixes, last_prefix = _prefixes(self), None
+        for name in sorted(self.keys | prefixes):
+            if last_prefix is None or not name.startswith(last_prefix):
+                last_prefix = name if name in prefixes else None
+                yield name, name in prefixes
 
-_ALL_KEYS = WatchFilter()
 
 _Index = dict[bytes, set[WatchFilter]]
 
@@ -53,5 +61,5 @@ class FilterIndex:
         return found
 
 
-def _prefixes(filter: WatchFilter) -> Iterable[bytes]:
-    return {b""} if filter == _ALL_KEYS else {*filter.prefixes}
+def _prefixes(filter: WatchFilter) -> set[bytes]:
+    return {*filter.prefixes} if filter.keys or filter.prefixes else {b""}
