@@ -10,7 +10,9 @@ import pytest
 
 from gossip.client import Client
 from tests.compat.applications import log_in, user
+from tests.packaging.docs.jobs import check_job_runs_once
 from tests.packaging.docs.recipes import wait_for_delivery
+from tests.packaging.docs.shared_configuration import SharedConfiguration
 from tests.packaging.docs.web_application import WebApplication
 from tests.support.deployment import Deployment
 from tests.support.nodes import wait_until
@@ -22,16 +24,18 @@ USERS = ["ann", "bob", "eve"]
 class Day:
     """Three pods, and what their users have done so far."""
 
-    def __init__(self, stack):
+    def __init__(self, stack, packages):
         self._stack = stack
         # With the default timeout, the machine's speed would decide how a node ends the stream of a hung application.
         self.sidecars = stack.enter_context(Deployment("--request-seconds=600"))
         self.applications, self.chats, self.sessions = {}, {}, {}
+        self.configuration = stack.enter_context(SharedConfiguration(self.sidecars, packages))
         for number, node in enumerate(self.sidecars.nodes):
             self.start_application(number, node)
         self.guest = self.applications[1].go_online("guest")
 
     def start_application(self, number, node):
+        self.configuration.start(number, node)
         application = self.applications[number] = self._stack.enter_context(WebApplication(node))
         application.go_online(USERS[number])
         self.chats[number] = application.join_chat()
@@ -43,6 +47,7 @@ class Day:
         with Client(self.sidecars.nodes[1].url, 60) as operator:
             operator.delete_prefix("flags/")
             operator.put(f"flags/{hour}", "on")
+        self.configuration.change(hour)
         self.guest.close()
         self.guest = application.go_online(f"guest-{hour}")
         application.call("changed", "tea")
@@ -55,6 +60,8 @@ class Day:
             self._check_pod(application, hour)
         for number, chat in self.chats.items():
             wait_for_delivery(chat, self.chats[(number + 1) % 3], f"{hour} from {number}")
+        self.configuration.check()
+        check_job_runs_once(self.sidecars.nodes)
 
     def _check_pod(self, application, hour):
         call, hours = application.call, [*self.sessions]
@@ -68,12 +75,21 @@ class Day:
 
 
 def sidecar_restarts(day):
-    with ThreadPoolExecutor(1) as thread:
+    with ThreadPoolExecutor(2) as thread:
         with day.sidecars.killed(0):
             request = thread.submit(user, day.applications[0].url, day.sessions["morning"], 120)
             day.work("restart")
+            writes = thread.submit(day.configuration.change_until_seen, 0, "restart")
+        writes.result()
         assert request.result() == "morning"
     day.check("restart")
+
+
+def sidecar_restarts_again(day, hour):
+    with ThreadPoolExecutor(1) as thread, day.sidecars.killed(0):
+        writes = thread.submit(day.configuration.change_until_seen, 0, hour)
+    writes.result()
+    day.configuration.check()
 
 
 def pod_hangs(day):
@@ -82,6 +98,7 @@ def pod_hangs(day):
         for _ in range(40):
             chatter.publish("chat", bytes(80_000))  # 480 kB of JSON, so 40 exceed the socket's and the node's buffers
         with day.sidecars.hung(2):
+            check_job_runs_once(day.sidecars.nodes[:2])
             day.work("hang")
     day.check("hang")
 
@@ -96,11 +113,13 @@ def rollout(day):
 
 
 @pytest.mark.early
-def test_each_use_stays_right_through_a_restart_a_hung_pod_and_a_rollout():
+def test_each_use_stays_right_through_a_restart_a_hung_pod_and_a_rollout(packages, is_full_run):
     with ExitStack() as stack:
-        day = Day(stack)
+        day = Day(stack, packages)
         day.work("morning")
         day.check("morning")
         sidecar_restarts(day)
+        for number in range(11 if is_full_run else 0):
+            sidecar_restarts_again(day, f"restart-{number}")
         pod_hangs(day)
         rollout(day)

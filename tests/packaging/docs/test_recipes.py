@@ -3,22 +3,25 @@
 Only the WebSocket's port and the timeouts are replaced.
 """
 
+import json
 import socket
-import subprocess
+import threading
 from collections.abc import Iterator
 from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from websockets.sync.client import ClientConnection
 
 from gossip.client import Client
 from tests.compat.applications import Pods
-from tests.packaging.docs.markdown import DOCS
-from tests.packaging.docs.recipes import CALLS, RECIPES, Application, code, wait_for_delivery
+from tests.packaging.docs.recipes import CALLS, RECIPES, Application, wait_for_delivery
+from tests.packaging.docs.shared_configuration import CONFIG_ACCESS
 from tests.support.cluster import cluster
 from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.programs import program
+from tests.support.watcher import Watcher
 
 PRESENCE_SERVER = {
     "python": """
@@ -199,20 +202,37 @@ def test_recipes_go_on_after_a_killed_sidecar(language: str, folder: Path) -> No
 def test_every_recipe_is_tested() -> None:
     titles = [section.partition("\n")[0] for section in RECIPES]
     elsewhere = ["Feature flags", "Rate limits in Express"]  # in tests/compat/openapi and tests/compat/redis
-    here = ["Watch a flag", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
+    elsewhere += ["Run a job in one pod"]  # in test_ordinary_day.py
+    here = ["Watch a flag", "Shared configuration", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
     assert sorted(titles) == sorted(elsewhere + here)
 
 
-def test_event_source_learns_of_a_restart_before_its_first_change(packages: Path) -> None:
+def test_shared_configuration_is_right_wherever_its_stream_breaks(packages, node) -> None:
+    breaks = [(0, ""), (1, "a"), (2, "b"), (4, "c"), (4, "d"), (1, "")]
+    """For each connection, the number of events after which it breaks, and the key that is then deleted."""
+    sent = []
+
+    class BreakingProxy(BaseHTTPRequestHandler):
+        def do_GET(self):
+            count, deleted = breaks.pop(0) if breaks else (0, "")
+            if not count:
+                self.send_error(503)
+                return
+            with Watcher(node.url, self.path.removeprefix("/watch"), self.headers["Last-Event-ID"]) as watcher:
+                events = [watcher.next() for _ in range(count)]
+            sent.append(" ".join(event.name for event in events))
+            own_pod.delete(f"config/{deleted}")
+            self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Type: text/event-stream\r\n\r\nretry: 1\n\n")
+            for id, name, data in events:
+                self.wfile.write(f"id: {id}\nevent: {name}\ndata: {json.dumps(data)}\n\n".encode())
+
     with ExitStack() as stack:
-        pods = Pods("--redis-port")
-        stack.callback(pods.kill)
-        source = code((DOCS / "api-events.md").read_text(), "js").replace("http://localhost:8001", pods.nodes[0].url)
-        command = ["timeout", "60", program("node"), "--input-type=module", "-e", source]
-        watcher = stack.enter_context(subprocess.Popen(command, cwd=packages, stdout=subprocess.PIPE, text=True))
-        stack.callback(watcher.terminate)
-        assert watcher.stdout.readline() == "read the keys\n"
-        pods.during_crash(lambda: pods.nodes[1].put("door", b"missed"))
-        assert watcher.stdout.readline() == "read the keys\n"
-        pods.nodes[1].put("door", b"open")
-        assert "open\n" in watcher.stdout
+        own_pod = stack.enter_context(Client(node.url, 10))
+        own_pod.put_many({f"config/{name}": "v" for name in "abcde"})
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), BreakingProxy))
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        stack.callback(server.shutdown)
+        proxy = SimpleNamespace(url=f"http://127.0.0.1:{server.server_port}")
+        application = stack.enter_context(Application("js", proxy, "Shared configuration", CONFIG_ACCESS, packages))
+        wait_until(lambda: application.call("all") == {"config/e": "v"})
+    assert sent == ["reset", "reset put", "reset put put put", "reset put put synced", "delete"]
