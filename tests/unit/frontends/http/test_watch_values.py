@@ -232,7 +232,7 @@ def change_at_random(api, rng, version):
             lambda: api.post(f"/renew?k={key}&ttl={rng.choice([1, 9])}"),
             lambda: api.delete(f"/map/{key}"),
             lambda: setattr(api.wall, "now", api.wall.now + MICROS),
-            lambda: store.write(b"evicts%d" % (version % 5), value.ljust(1000), encode_attributes(flags=0)),
+            lambda: store.write(b"evicts%d" % (version % 5), value.ljust(1900), encode_attributes(flags=0)),
             rng.choice([store.remove_expired, store.remove_expired, store.flush_cache]),
         ]
     )()
