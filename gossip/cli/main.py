@@ -329,7 +329,7 @@ def _parser(with_node_settings: bool) -> _Parser:
     importing.add_argument(
         "--skip-existing",
         action="store_true",
-        help="skip each key that has a value, or was deleted and still has its tombstone",
+        help="skip each key that a client has written, or that was deleted and still has its tombstone",
     )
     importing.add_argument(
         "--wait", metavar="N|majority|all", type=_peer_count, default="all", help="peers to wait for, all by default"

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.client import Client
-from tests.compat.applications import log_in, user
+from tests.compat.applications import documented_cache_prefixes, log_in, user
 from tests.packaging.docs.jobs import check_job_runs_once
 from tests.packaging.docs.recipes import wait_for_delivery
 from tests.packaging.docs.shared_configuration import SharedConfiguration
@@ -26,8 +26,9 @@ class Day:
 
     def __init__(self, stack, packages):
         self._stack = stack
+        cache = f"--cache-prefixes={documented_cache_prefixes('Django')},report/"
         # With the default timeout, the machine's speed would decide how a node ends the stream of a hung application.
-        self.sidecars = stack.enter_context(Deployment("--request-seconds=600"))
+        self.sidecars = stack.enter_context(Deployment(cache, "--request-seconds=600"))
         self.applications, self.chats, self.sessions = {}, {}, {}
         self.configuration = stack.enter_context(SharedConfiguration(self.sidecars, packages))
         for number, node in enumerate(self.sidecars.nodes):
@@ -53,6 +54,11 @@ class Day:
         application.call("changed", "tea")
         assert [application.call(cached, hour, "first") for cached in ("page", "report")] == ["first", "first"]
         assert [application.call("may_log_in", hour) for _ in range(5)] == [True] * 5
+
+    def crawl(self, number, site):
+        """Caches more new pages through a pod than the map holds."""
+        for part in range(17):
+            self.applications[number].call("crawl", [f"{site}/{part}/{page}" for page in range(10)], 400_000)
 
     def check(self, hour):
         """Asserts that the users of each pod see the work of `hour`, and are all still logged in."""
@@ -104,12 +110,20 @@ def pod_hangs(day):
 
 
 def rollout(day):
+    """A crawler fills the cache, and then turns it over while each new pod starts."""
+    idle_user = log_in(day.applications[0].url, "idle")
+    day.crawl(0, "first")
     for number, old in [*day.applications.items()]:
-        with day.sidecars.replaced(number) as node:
-            day.start_application(number, node)
-            day.work(f"rollout-{number}")
-            old.close()
+        with ThreadPoolExecutor(1) as thread:
+            crawler = thread.submit(day.crawl, (number + 1) % 3, number)
+            with day.sidecars.replaced(number) as node:
+                day.start_application(number, node)
+                crawler.result()
+                day.work(f"rollout-{number}")
+                old.close()
     day.check("rollout-2")
+    assert [user(application.url, idle_user) for application in day.applications.values()] == ["idle"] * 3
+    assert [day.applications[0].call(cached, "morning", "anew") for cached in ("page", "report")] == ["anew"] * 2
 
 
 @pytest.mark.early

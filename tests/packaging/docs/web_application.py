@@ -40,6 +40,11 @@ def price(product, in_database):
 def page(name, rendered):
     return pages.get_or_set(name, rendered, 600)
 
+def crawl(names, size):
+    for name in names:
+        if pages.get(name) is None:
+            pages.set(name, bytes(size), 3600)
+
 def report(name, computed):
     return client.get_or_compute(f"report/{name}", lambda: computed, ttl=600).decode()
 
