@@ -123,13 +123,20 @@ class RedisConnection(CommandConnection[Request, Reply]):
         database = self._session.database
         if key := parse_get(packet):
             return "get", strings.get, (database, key), key
-        if args := parse_set(packet):
-            overwrite, key = self._executor.overwrite, database.prefix + args[0]
-            if len(args) == 3:
-                return "setex", overwrite, (key, strings.setex, (database, *args)), args[0]
-            if len(args) == 2 or args[2] in _TTL_OPTIONS:
-                return "set", overwrite, (key, strings.set_, (database, *args)), args[0]
-        return None
+        handler: Callable[..., Reply]
+        args: Sequence[object]
+        match parse_set(packet):
+            case [name, ttl, value]:
+                label, handler, args = "setex", strings.setex, (database, name, ttl, value)
+            case [name, value]:
+                label, handler, args = "set", strings.set_, (database, name, value)
+            case [name, value, unit, ttl] if ttl and unit in _TTL_OPTIONS:
+                label, handler, args = "set", strings.setex, (database, name, ttl, value, unit.upper(), "set")
+            case _:
+                return None
+        if self._executor.may_fill:
+            return label, self._executor.overwrite, (database.prefix + name, handler, args), name
+        return label, handler, args, name
 
     def _look_up(self, request: Request) -> tuple[CommandSpec, Args]:
         """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.
