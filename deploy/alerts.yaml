@@ -118,7 +118,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has reached {{ $value | humanizePercentage }} of its limit"
-          description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
+          description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
           runbook_url: docs/runbook.md#gossipcarstorenearlyfull
       - alert: GossipcarCacheTooSmall
         expr: |

@@ -194,7 +194,8 @@ class Import:
         stats = self._client.stats()
         evicted = int(stats.get("nEvictions", 0)) - self._evictions_before
         if evicted and stats.get("cachePrefixes"):
-            warn(f"the map is full, and has evicted {count_keys(evicted)} from the cache")
+            kinds = "cache keys, memcached values, or values from before CACHE_PREFIXES"
+            warn(f"the map is full, and has evicted {count_keys(evicted)}: {kinds}")
         elif evicted:
             advice = "if they are sessions, raise MAX_STORE_BYTES on all nodes and import again"
             status = fail(f"the map is full, and has evicted {count_keys(evicted)}; {advice}", NEGATIVE)

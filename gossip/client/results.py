@@ -147,8 +147,8 @@ class Event(NamedTuple):
     """A change of the map, as `Client.watch` yields it: a write, a delete, or a signal that changes were missed."""
 
     kind: str
-    """`put`, `delete`, `reset` or `synced`. After a `reset`, read your keys again: the watch may have missed changes.
-    A watch with `values` brings them itself, followed by `synced`."""
+    """`put`, `delete`, `reset` or `synced`. A `reset` means that the watch may have missed changes. In a watch with
+    `values`, the current values and `synced` follow it."""
     id: str
     """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]

@@ -44,7 +44,7 @@ class Seeds:
     def check(self) -> None:
         """Updates the warning, and logs it if further keys differ. Call this each second, while the node has the map.
 
-        One check would not do: a write ends a difference, and a node that has started apart may bring one.
+        The result can change: a client may overwrite a seed, or a node that started in a partition may send another.
         """
         if self._checks_to_skip:
             self._checks_to_skip -= 1
@@ -66,8 +66,8 @@ def _describe(differing: Mapping[bytes, Entry]) -> str:
     names = ", ".join(repr(key.decode()[:_KEY_CHARACTERS]) for key in keys)
     more = f" and {len(differing) - _NAMED} more" if len(differing) > _NAMED else ""
     return (
-        f"the map keeps other initial values than SEED_FILE has for {names}{more}, until all pods are lost; "
-        f"to set one now, run `{_put_command(keys[0], differing[keys[0]].value or b'')}`"
+        f"SEED_FILE differs from the map for {names}{more}; the map keeps its values until all pods are lost; "
+        f"to apply the file's value, run `{_put_command(keys[0], differing[keys[0]].value or b'')}`"
     )
 
 

@@ -36,7 +36,7 @@ def check_store(stats: Mapping[str, str]) -> Iterator[Finding]:
     problem = f"values that can't be evicted take {used:.0%} of the map"
     if stats.get("cachePrefixes"):
         if used >= WARN_FROM:
-            advice = "delete keys, flush a cache from before CACHE_PREFIXES, or raise MAX_STORE_BYTES"
+            advice = "delete keys, such as cache keys from before you set CACHE_PREFIXES, or raise MAX_STORE_BYTES"
             yield warning("store", f"{problem}, and writes fail at 100%: {advice} on all nodes")
     elif used >= _NEARLY_FULL:
         advice = "list your cache in CACHE_PREFIXES, give Redis keys TTLs, delete keys, or raise MAX_STORE_BYTES"

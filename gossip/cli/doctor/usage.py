@@ -43,7 +43,7 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
         yield warning("usage", f"the node here did not say what fills its map: {error}")
         return
     if not prefixes:
-        yield from _suggest_cache_prefixes(usage, has_evicted=stats["nEvictions"] != "0")
+        yield from _suggest_cache_prefixes(usage, int(stats["nEvictions"]))
     yield from check_large_values(usage)
     yield from describe_usage(usage, float(stats["fill"]))
 
@@ -54,19 +54,19 @@ def _check_prefixes_match(client: Client, prefixes: Iterable[str]) -> Iterator[F
         if not any(client.keys(prefix)):
             yield warning(
                 "CACHE_PREFIXES",
-                f"no key begins with {_quote(prefix)}, although the map is nearly full: compare it with the prefixes "
-                "under `usage`",
+                f"no key begins with {_quote(prefix)}, although the map is nearly full: unless that cache is unused or "
+                "all evicted, compare the prefix with those under `usage`",
             )
 
 
-def _suggest_cache_prefixes(usage: Mapping[str, Any], has_evicted: bool) -> Iterator[Finding]:
+def _suggest_cache_prefixes(usage: Mapping[str, Any], evictions: int) -> Iterator[Finding]:
     """Yields a hint if a cache may push other values out. It is no warning, because all of them may be disposable."""
     groups = usage["prefixes"]
-    if has_evicted or (len(groups) > 1 and usage["unevictableBytes"] < usage["bytes"]):
+    if evictions or (len(groups) > 1 and usage["unevictableBytes"] < usage["bytes"]):
         yield ok(
             "CACHE_PREFIXES",
-            "not set, so a cache can push out sessions and other values with TTLs; if the map holds both, see "
-            "docs/full-map.md#a-cache-beside-sessions",
+            f"not set, so a cache can push out sessions and other values with TTLs ({evictions:,} evicted so far); "
+            "if the map holds both, see docs/full-map.md#a-cache-beside-sessions",
         )
 
 

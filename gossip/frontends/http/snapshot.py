@@ -1,7 +1,7 @@
 """The *snapshot* with which a watch with `values=1` begins: `reset`, a `put` for each watched key, and `synced`.
 
 - No copy: each value is read when it is sent. Keys that change meanwhile are sent again before `synced`.
-- Complete: the ID of `synced` is that of a change up to which the client lacks nothing.
+- Complete: at `synced`, the client has all changes up to that event's ID.
 - Not resumable: the events before `synced` have the ID `none`, so a client that reconnects there gets a new snapshot.
 """
 
@@ -17,7 +17,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.trackers import Write
 
 SLICE_KEYS = 200
-"""Number of keys that the slices of all running snapshots share, because other streams wait for one slice of each."""
+"""Keys per pass of the streaming thread, divided among the running snapshots. It limits other streams' latency."""
 
 _MAX_SHARES = 20
 """Keeps a slice from becoming so small that sending it costs more than encoding it."""

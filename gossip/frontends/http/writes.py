@@ -74,7 +74,7 @@ def json_limit(services: ApiServices) -> BodyLimit:
 
 def _full(store: Store, _: WriteRefused) -> HttpError:
     limits = f"keys and values may take {store.limits.store_bytes} bytes, and there may be {store.limits.entries} keys"
-    advice = "delete some, list your cache in CACHE_PREFIXES, or raise MAX_STORE_BYTES at all nodes"
+    advice = "delete some, check that CACHE_PREFIXES lists your cache, or raise MAX_STORE_BYTES at all nodes"
     return HttpError(507, f"the map is full: {limits}; {advice}")
 
 

@@ -259,9 +259,10 @@ class Items:
                 raise CommandError(NOT_A_NUMBER)
             # A counter can be negative after concurrent decrements at several nodes, or a decrement over HTTP.
             new = max(old, old + amount) if old < 0 else max(0, old + amount) & _MAX_NUMBER
+            marked = self._under_policy(key, entry) if self._keyspace.policy_of(key).is_by_prefix else entry
             if shows_cas and self._keyspace.is_draft and new >= 0:
                 # A draft knows the next CAS ID for a write, but not for an increment.
-                self._keyspace.put(key, b"%d" % new, attributes_like(entry, entry.expires_at))
+                self._keyspace.put(key, b"%d" % new, attributes_like(marked, entry.expires_at))
                 return new
             try:
                 self._keyspace.add(key, new - old, condition=partial(eq, entry))
@@ -269,9 +270,11 @@ class Items:
                 continue
             except NotAnInteger:  # the number has trailing spaces, which memcached accepts and counters don't
                 try:
-                    self._keyspace.put(key, b"%d" % new, attributes_like(entry, entry.expires_at), partial(eq, entry))
+                    self._keyspace.put(key, b"%d" % new, attributes_like(marked, entry.expires_at), partial(eq, entry))
                 except ConditionFailed:
                     continue
+            if marked != entry:
+                self._keyspace.apply_policy(key)
             return max(0, new)
 
     def touch(self, key: bytes, exptime: int) -> Entry:

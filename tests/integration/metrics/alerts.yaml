@@ -305,12 +305,12 @@ tests:
           - exp_labels: {severity: warning, instance: bytes}
             exp_annotations:
               summary: bytes has reached 95% of its limit
-              description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
+              description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
               runbook_url: docs/runbook.md#gossipcarstorenearlyfull
           - exp_labels: {severity: warning, instance: entries}
             exp_annotations:
               summary: entries has reached 150% of its limit
-              description: Values that can't be evicted push sessions out. At 100 percent, writes get status 507 or OOM.
+              description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
               runbook_url: docs/runbook.md#gossipcarstorenearlyfull
   - name: a cache that is too small, one that evicts but mostly finds values, and one that is still empty
     interval: 5m

@@ -154,7 +154,7 @@ def test_expire_makes_each_value_follow_a_new_setting_and_changes_nothing_else(b
     assert values(pod.api) == values(old)
 
 
-@pytest.mark.parametrize("change", ["POST /renew?k=@&ttl=600", "touch @ 600", "INCR @", "POST /add?k=@"])
+@pytest.mark.parametrize("change", ["POST /renew?k=@&ttl=600", "touch @ 600", "incr @ 1", "INCR @", "POST /add?k=@"])
 @pytest.mark.parametrize(("before", "after"), [("unset", "cached"), ("cached", "protected")])
 def test_changes_in_place_make_values_follow_a_new_setting(before, after, change):
     rows = ["SET @ 1", "PUT /map?k=@&ttl=60 1"]

@@ -29,8 +29,8 @@ def test_changed_keys_are_logged_once_and_named_until_they_are_written(caplog):
     api.post("/add?k=c&n=1")
     seeds.check()
     assert seeds.warning == (
-        "the map keeps other initial values than SEED_FILE has for 'flags/a', until all pods are lost; "
-        "to set one now, run `python gossipcar.py put flags/a on`"
+        "SEED_FILE differs from the map for 'flags/a'; the map keeps its values until all pods are lost; "
+        "to apply the file's value, run `python gossipcar.py put flags/a on`"
     )
     api.put("/map/flags/a", b"off")
     seeds.check()

@@ -17,7 +17,7 @@ from gossip.store.keys.databases import database_prefix, prefix_of_database
 FEW_KEYS, FEW_BYTES = 100, 2**20
 """Up to these amounts, keys look like flags, counters and version numbers rather than like a cache."""
 _MAX_PREFIXES = 100
-"""Number of prefixes from which no more are taken from names, which bounds the memory."""
+"""Maximum number of candidate prefixes, to bound memory."""
 
 _SESSION = re.compile(
     rb"(?i:(?<![a-z])sess(?:ions?)?:)"  # Express, Flask, PHP, Spring
@@ -48,7 +48,7 @@ class _Tally:
 
     @property
     def may_have_cache(self) -> bool:
-        """Whether there is enough for a cache beside the sessions."""
+        """Whether the keys other than sessions exceed `FEW_KEYS` or `FEW_BYTES`."""
         return self.keys - self.sessions > FEW_KEYS or self.total_bytes - self.session_bytes > FEW_BYTES
 
 

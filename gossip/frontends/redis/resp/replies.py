@@ -102,7 +102,7 @@ NOT_INTEGER = "ERR value is not an integer or out of range"
 OVERFLOW = "ERR increment or decrement would overflow"
 
 _FULL = (
-    "OOM the map is full; list your cache in CACHE_PREFIXES, set TTLs, delete keys, or raise "
+    "OOM the map is full; check that CACHE_PREFIXES lists your cache, expire or delete keys, or raise "
     "MAX_STORE_BYTES on all nodes"
 )
 _DAMAGED = f"WRONGTYPE the key holds a damaged {ANY_COLLECTION}; delete it"

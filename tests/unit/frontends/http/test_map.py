@@ -99,7 +99,7 @@ def test_write_to_a_full_map_is_refused() -> None:
     assert outcome(api.put("/map?k=b", b"")) == (
         507,
         "the map is full: keys and values may take 5 bytes, and there may be 1000 keys; delete some, "
-        "list your cache in CACHE_PREFIXES, or raise MAX_STORE_BYTES at all nodes",
+        "check that CACHE_PREFIXES lists your cache, or raise MAX_STORE_BYTES at all nodes",
     )
 
 

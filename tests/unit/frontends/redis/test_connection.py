@@ -240,8 +240,8 @@ def test_full_map_refuses_values_without_a_ttl() -> None:
     with serving(store_limits=StoreLimits(store_bytes=64_000, value_bytes=10_000)) as redis, redis.client() as client:
         replies = [client.ask("SET", f"kept-{number}", b"x" * 9000) for number in range(8)]
         assert replies[-1] == (
-            "-OOM the map is full; list your cache in CACHE_PREFIXES, set TTLs, delete keys, or raise MAX_STORE_BYTES "
-            "on all nodes"
+            "-OOM the map is full; check that CACHE_PREFIXES lists your cache, "
+            "expire or delete keys, or raise MAX_STORE_BYTES on all nodes"
         )
         assert client.ask("GET", "kept-0") == b"x" * 9000
 

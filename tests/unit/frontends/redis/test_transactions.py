@@ -61,8 +61,8 @@ def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
     with serving(store_limits=StoreLimits(store_bytes=10_000)) as redis, redis.client() as client:
         client.ask("SET", "old", bytes(9000))
         assert redis.talk(transaction(("SET", "new", bytes(2000)), ("DEL", "x"))).endswith(
-            b"+QUEUED\r\n-OOM the map is full; list your cache in CACHE_PREFIXES, set TTLs, delete keys, or raise "
-            b"MAX_STORE_BYTES on all nodes\r\n"
+            b"+QUEUED\r\n-OOM the map is full; check that CACHE_PREFIXES lists your cache, "
+            b"expire or delete keys, or raise MAX_STORE_BYTES on all nodes\r\n"
         )
         assert redis.talk(transaction(("DEL", "x"), ("APPEND", "old", bytes(2000)))).count(b"-OOM") == 1
         assert str(client.ask("MSET", *[arg for number in range(500) for arg in (number, "value")]))[:4] == "-OOM"
