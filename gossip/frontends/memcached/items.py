@@ -283,9 +283,8 @@ class Items:
         `exptime` is 0 for no expiry, a TTL in seconds up to 30 days, or else a Unix time.
         """
         expires_at = self.expires_at(exptime)
-        touched = self._keyspace.change_attributes(
-            key, lambda entry: with_expiry(self._under_policy(key, entry), expires_at)
-        )
+        policy = self._keyspace.policy_of(key)  # a draft keeps the lambda, so `self` in it would be a reference cycle
+        touched = self._keyspace.change_attributes(key, lambda old: with_expiry(policy.for_memcached(old), expires_at))
         if touched is None:
             raise CommandError(NOT_FOUND)
         return touched

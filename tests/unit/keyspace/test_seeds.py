@@ -23,7 +23,7 @@ def started(in_map, in_file):
 def test_changed_keys_are_logged_once_and_named_until_they_are_written(caplog):
     old = {"flags/a": "off", "b": "1", "c": "1", "same": "1"}
     api, seeds = started(old, old | {"flags/a": "on", "b": "2", "c": "3", "added": "1"})
-    assert "for 'b', 'c', 'flags/a', " in seeds.warning
+    assert "for 'b', 'c', 'flags/a'; " in seeds.warning
     logged = [("initial values differ from SEED_FILE", seeds.warning)]
     api.delete("/map/b")
     api.post("/add?k=c&n=1")
