@@ -7,6 +7,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.table import StoreLimits
+from tests.support.scripts import needs_lupa
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.serving import Redis
@@ -120,6 +121,7 @@ def successor(api, setting):
     return new
 
 
+@needs_lupa
 @pytest.mark.slow
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("setting", EVICTABLE)
@@ -127,6 +129,7 @@ def test_each_write_follows_the_setting(setting, size):
     assert evictable(written_under(setting, size=size), WRITES) == EVICTABLE[setting]
 
 
+@needs_lupa
 @pytest.mark.slow
 @pytest.mark.parametrize("before", SETTINGS)
 @pytest.mark.parametrize("after", ["cached", "protected"])
@@ -140,6 +143,7 @@ def test_export_of_http_values_does_not_depend_on_the_setting():
     assert export(written_under("cached", HTTP)) == export(written_under("unset", HTTP))
 
 
+@needs_lupa
 @pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(a, b) for a in SETTINGS for b in EVICTABLE if a != b])
 def test_expire_makes_each_value_follow_a_new_setting_and_changes_nothing_else(before, after):
@@ -232,6 +236,7 @@ AWAITED = [
 ]
 
 
+@needs_lupa
 @pytest.mark.slow
 @pytest.mark.parametrize("wait", ["all", "majority", "2"])
 @pytest.mark.parametrize("setting", ["cached", "protected", "allkeys-lru"])
@@ -265,8 +270,8 @@ def test_delete_at_another_node_finds_a_fill(cluster, protocol, is_atomic):
         "MULTI; DEL @; EXEC",
         "UNLINK @ other",
         "EXPIRE @ 0",
-        "EVAL redis.call('DEL',KEYS[1]) 1 @",
-        "EVAL redis.call('DEL','@') 0",
+        pytest.param("EVAL redis.call('DEL',KEYS[1]) 1 @", marks=needs_lupa),
+        pytest.param("EVAL redis.call('DEL','@') 0", marks=needs_lupa),
         "DEL @" + "".join(f" {number}" for number in range(200)),
     ],
     ids=lambda delete: delete[:30],
