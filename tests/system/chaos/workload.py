@@ -23,6 +23,9 @@ WRITES_PER_SECOND = 100.0
 """Of all clients together."""
 
 TIMEOUT = 1.0
+BACKOFF_SECONDS = 0.5
+"""A client's pause after a stopping node has failed its write. A stop can take over 10 s in a partition, so these
+failures would otherwise outnumber the writes that the checker can judge."""
 READ_SECONDS = 30.0
 """A client repeats a read until it is answered; a living node answers within this time."""
 
@@ -98,11 +101,12 @@ class Client:
         self._written = written
         self._random = random.Random(f"{seed} {host}")
         self._count = 0
+        self._resume_at = 0.0
 
     def step(self) -> bool:
         """Write once and read the result. Return whether the node is stopping, so that the next write is urgent."""
         run = self._cluster.current(self._host)
-        if run.process is None:
+        if run.process is None or (run.stopping and time.monotonic() < self._resume_at):
             return False
         self._count += 1
         method = self._random.choice(METHODS)
@@ -115,6 +119,12 @@ class Client:
         self._use_cache(run)
         return run.stopping
 
+    def _send(self, run: Run, method: str, query: str, body: bytes | None = None) -> Response:
+        response = _send(method, query, body)
+        if run.stopping and not response.acknowledged:
+            self._resume_at = time.monotonic() + BACKOFF_SECONDS
+        return response
+
     def _write(self, run: Run, method: str) -> bytes | None:
         """Put or delete. Return the key if the write was acknowledged."""
         query = self._random.choice(CONFIRMATIONS)
@@ -125,7 +135,7 @@ class Client:
             key, value = self._random.choice(self._written[-RECENT:]), None
         self._written.append(key)
         since = len(self._history)
-        response = _send(method, f"k={key.decode()}{query}", value)
+        response = self._send(run, method, f"k={key.decode()}{query}", value)
         if response.not_found:
             return None
         self._history.append(
@@ -137,7 +147,7 @@ class Client:
         """Add to a counter. Return the key of the process's count if the addition was acknowledged."""
         counter, amount = self._random.choice(COUNTERS), self._random.randint(1, MAX_ADDED)
         since = len(self._history)
-        response = _send("POST", f"k={counter.decode()}&add={amount}{self._random.choice(CONFIRMATIONS)}")
+        response = self._send(run, "POST", f"k={counter.decode()}&add={amount}{self._random.choice(CONFIRMATIONS)}")
         process = self._served_by(run)
         self._history.append(Add(process, counter, amount, response.acknowledged, response.confirmed, since))
         return shard_key_of(COUNTER, process, counter) if response.acknowledged and process is not None else None
