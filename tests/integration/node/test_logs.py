@@ -110,7 +110,11 @@ def test_repeated_fault_is_one_line_and_a_summary_at_the_end() -> None:
         stop(node)
         first, summary = events(node.log, 'logger=faults msg="peer not reachable"')
         assert events(node.log, "logger=access") == [], "off by default"
-    assert summary.startswith(f"{first} count=")
+    # The errors differ in their ends if the kill has reset a connection: the summary has the last error.
+    start = f'level=warning logger=faults msg="peer not reachable" error="127.0.0.1:{peer.peer_port} is not reachable: '
+    assert first.startswith(start)
+    assert "count=" not in first
+    assert re.fullmatch(rf'{re.escape(start)}[^"]*refused[^"]*" count=\d+', summary)
     assert int(summary.rpartition("=")[2]) >= 19
 
 
