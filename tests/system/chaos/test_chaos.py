@@ -32,6 +32,8 @@ HOSTS = 8
 SECONDS = float(os.environ.get("CHAOS_SECONDS") or 40)
 SEED = int(os.environ.get("CHAOS_SEED") or 1)
 SECONDS_PER_RUN = 180.0
+MAX_RUNS_PER_SEED = 4
+"""Clients do less in a run on a slow machine, so the test adds runs until the checker has seen enough work."""
 
 ROOM_PER_SECOND = 25_000
 """Bytes in the map for each second of a run: enough for all that is written over HTTP, but not for the cache."""
@@ -47,15 +49,26 @@ totals: Counter[str] = Counter()
 
 
 @pytest.mark.parametrize("number", range(math.ceil(SECONDS / SECONDS_PER_RUN)))
-def test_guarantees_hold_under_faults(tmp_path: Path, number: int) -> None:
+def test_guarantees_hold_under_faults(tmp_path_factory: pytest.TempPathFactory, number: int) -> None:
     iptables_or_skip()
     seed, duration = SEED + number, min(SECONDS_PER_RUN, SECONDS - number * SECONDS_PER_RUN)
+    work: Counter[str] = Counter()
+    for _ in range(MAX_RUNS_PER_SEED):
+        work += run_and_check(tmp_path_factory.mktemp("chaos"), seed, duration)
+        if is_enough_work(work, duration):
+            break
+    assert is_enough_work(work, duration), work
+    assert 0 < work["writes with unknown outcome"] < 2 * work["writes acknowledged"]
+
+
+def run_and_check(folder: Path, seed: int, duration: float) -> Counter[str]:
+    """Inject a seed's faults into a new cluster, and fail on any violation. Return the run's statistics."""
     history: History = []
-    with Network(tmp_path, HOSTS) as network, DelayProxies(network, range(HOSTS)) as delays:
+    with Network(folder, HOSTS) as network, DelayProxies(network, range(HOSTS)) as delays:
         network.dns.run(hosts=network.records(*range(HOSTS)))
         room = int(ROOM_PER_SECOND * duration)
         settings = {"MEMCACHED_PORT": str(MEMCACHED_PORT), "MAX_STORE_BYTES": str(room)}
-        cluster = Cluster(network, tmp_path, HOSTS, history, settings)
+        cluster = Cluster(network, folder, HOSTS, history, settings)
         for host in cluster.hosts:
             cluster.start(host)
         nemesis = Nemesis(network, cluster, delays)
@@ -66,7 +79,7 @@ def test_guarantees_hold_under_faults(tmp_path: Path, number: int) -> None:
             cluster.read_counters(COUNTERS)
             contents, evictions = final_contents(cluster), cluster.evictions()
         finally:
-            save_logs(tmp_path, cluster, history, nemesis)
+            save_logs(folder, cluster, history, nemesis)
     violations = check(history, contents)
     run = statistics(history, contents) + Counter({"evictions": evictions})
     totals.update(nemesis.injected + run)
@@ -77,10 +90,10 @@ def test_guarantees_hold_under_faults(tmp_path: Path, number: int) -> None:
         *violations[:MAX_VIOLATIONS_SHOWN],
     ]
     print("", *report, sep="\n")
-    assert not violations, "\n".join([f"{len(violations)} violations; logs and history are in {tmp_path}", *report])
+    assert not violations, "\n".join([f"{len(violations)} violations; logs and history are in {folder}", *report])
     assert not [run.log for run in cluster.runs if "Traceback" in run.log]
     assert {*nemesis.injected} == {*MAX_SECONDS, QUIET_PERIOD}
-    assert_workload_was_sufficient(run, duration)
+    return run
 
 
 def wait_for_convergence(cluster: Cluster) -> float:
@@ -135,15 +148,12 @@ def statistics(history: History, contents: Contents) -> Counter[str]:
     )
 
 
-def assert_workload_was_sufficient(run: Counter[str], duration: float) -> None:
-    """Fail if too little happened for the checker's result to mean something."""
-    acknowledged, unknown = run["writes acknowledged"], run["writes with unknown outcome"]
-    confirmed = run["confirmed by one peer"], run["confirmed by two or more"]
-    assert acknowledged > 5 * duration
-    assert 0 < unknown < 2 * acknowledged
-    assert min(*confirmed, acknowledged - sum(confirmed)) > duration / 2
-    assert run["keys that had to survive"] > 100
-    assert min(run["cache hits"], run["evictions"]) > duration / 2
+def is_enough_work(work: Counter[str], duration: float) -> bool:
+    """Whether enough has happened for the checker's result to mean something."""
+    acknowledged = work["writes acknowledged"]
+    confirmed = work["confirmed by one peer"], work["confirmed by two or more"]
+    rarest = min(*confirmed, acknowledged - sum(confirmed), work["cache hits"], work["evictions"])
+    return acknowledged > 5 * duration and rarest > duration / 2 and work["keys that had to survive"] > 100
 
 
 def save_logs(folder: Path, cluster: Cluster, history: History, nemesis: Nemesis) -> None:
