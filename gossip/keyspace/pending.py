@@ -9,11 +9,11 @@ from typing import Any, Generic, TypeVar
 from gossip.atomic.job import Job
 from gossip.atomic.scheduler import Scheduler
 from gossip.clock import MonotonicSeconds
+from gossip.keyspace.ack_waits import AckWaits
 from gossip.keyspace.effect import Traits
-from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WriteRecord
+from gossip.keyspace.write_record import MAX_WAIT_SECONDS
 from gossip.net.blocking import require_worker
-from gossip.sync.push.acks import Acks, PendingWrite
-from gossip.sync.push.wait_setting import WaitSetting
+from gossip.sync.push.acks import Acks
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -114,25 +114,19 @@ class PendingJob(Pending[T]):
 class PendingAcks(Pending[T]):
     """A plain write that is made, and waits for its acks."""
 
-    _write: PendingWrite
-
-    def __init__(
-        self, result: T, record: WriteRecord, wanted: WaitSetting, seconds: float, report: Callable[[Acks], object]
-    ) -> None:
-        """`seconds` is the timeout. `report` gets the acks."""
+    def __init__(self, result: T, waits: AckWaits, report: Callable[[Acks], object]) -> None:
+        """`waits` has this write and no other. `report` gets the acks."""
         self._result: Any = result
-        self._record = record
-        self._wanted = wanted
-        self._seconds = seconds
+        self._waits = waits
         self._report = report
 
     def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
-        self._write = self._record.start(self._wanted, time.monotonic() + self._seconds, on_done)
-        return self._write.deadline
+        self._waits.send(on_done)
+        return time.monotonic() if self._waits.needs_batches else self._waits.deadline  # only `result` sends batches
 
     @property
     def is_done(self) -> bool:
-        return self._write.is_done
+        return self._waits.can_finish
 
     def then(self, step: Callable[[T], U]) -> Pending[U]:
         """Passes the result through `step` at once, so that the wait holds only what `step` returns."""
@@ -141,9 +135,9 @@ class PendingAcks(Pending[T]):
         return chained
 
     def _resolve(self) -> object:
-        if not self._write.is_done:
+        if not self.is_done:
             require_worker()
-        self.acks = self._write.wait()
+        self.acks, _ = self._waits.finish_oldest()
         self._report(self.acks)
         return self._result
 

@@ -8,7 +8,7 @@ from itertools import islice
 from gossip.keyspace.keys import is_internal
 from gossip.store.entries.attributes import has_revision
 from gossip.store.entries.entry import entry_size
-from gossip.store.outbox import BATCH_KEYS, GROUP_KEYS
+from gossip.store.outbox import BATCH_KEYS
 from gossip.store.store import Store
 from gossip.sync.push.acks import Acks, PendingWrite
 from gossip.sync.push.wait_setting import ALL, NO_WAIT, WaitSetting
@@ -91,9 +91,9 @@ class WriteRecord:
             self._claimed[key] = None
 
     @property
-    def is_large(self) -> bool:
-        """Whether the writes to wait for have too many keys for one message, so that `replicate` must batch them."""
-        return len(self._claimed) > GROUP_KEYS
+    def claimed_keys(self) -> int:
+        """Number of keys that `claim` has taken, and that are not sent yet."""
+        return len(self._claimed)
 
     def start(self, wanted: WaitSetting, deadline: float, on_done: Callable[[], object] | None = None) -> PendingWrite:
         """Sends the client's new writes to the peers, and returns at once. Pass the result to `finish` for the acks.
@@ -112,14 +112,14 @@ class WriteRecord:
             self._note_unacked(write.keys, frozenset(write.acked_by))
         return acks
 
-    def replicate(self, wanted: WaitSetting, seconds: float) -> Acks:
+    def replicate(self, wanted: WaitSetting, seconds: float, total_seconds: float = math.inf) -> Acks:
         """Sends the client's new writes, and blocks until they have the acks that `wanted` asks for.
 
         Each batch of keys has a timeout of `seconds`, so that a large write fails only if the peers stop making
-        progress. Returns how many peers have acked, and whether they are enough.
+        progress, or `total_seconds` pass. Returns how many peers have acked, and whether they are enough.
         """
         keys = self._take_claimed()
-        acks, is_enough = self._send(keys, wanted, seconds, math.inf)
+        acks, is_enough = self._send(keys, wanted, seconds, total_seconds)
         acked_by = _peers_with_all(acks)
         if len(acked_by) < self._count_peers():
             self._store.outbox.release(keys)  # keys after a failed batch were not sent: push them in the background

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from http.client import HTTPConnection
 from itertools import islice
 from pathlib import Path
@@ -114,10 +115,10 @@ def _flush(pods: Pods) -> Iterator[None]:
     pods.await_stat("entries", _is_small)
 
 
-def _delete_by_prefix(pods: Pods) -> Iterator[None]:
+def _delete_by_prefix(pods: Pods, wait: str = "") -> Iterator[None]:
     pods.fill()
     yield
-    assert requests.delete(f"{pods.first.url}/keys?prefix=key:", timeout=600).json()["deleted"] == pods.keys
+    assert requests.delete(f"{pods.first.url}/keys?prefix=key:{wait}", timeout=600).json()["deleted"] == pods.keys
     pods.await_stat("entries", _is_small)
 
 
@@ -188,6 +189,7 @@ JOBS = {
     # With a secret, the peers would refuse all messages of a node whose clock is wrong.
     "clock repair": BatchJob(_clock_repair, has_secret=False),
     "delete by prefix": BatchJob(_delete_by_prefix),
+    "acked delete by prefix": BatchJob(partial(_delete_by_prefix, wait="&wait=all&timeout=30")),
     "import": BatchJob(_import),
     "export": BatchJob(_export),
     "a peer's bootstrap": BatchJob(_bootstrap),

@@ -211,7 +211,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
     @property
     def has_work(self) -> bool:
-        if self._replies.can_release:
+        if self._replies.waits.can_finish:
             return True
         if self._pipeline.unanswered:
             return self._pipeline.can_answer and self._may_run()
@@ -228,7 +228,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
                 return
             self._feed(packet)
             self._on(Event.WORK)
-        elif self._replies.held and self._replies.can_release:
+        elif self._replies.held and self._replies.waits.can_finish:
             self._release_acked()
         elif not self._pipeline.can_answer or self._is_backed_up:
             self._receive()
@@ -277,8 +277,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
             self._command_deadline = self._stall_deadline = 0.0
             if self._parser.is_idle and not (self._replies.held or self._pipeline.unanswered):
                 self._on(Event.DONE)
-            if self._state is IDLE and self._replies.impatient_until and not self._has_unread_input():
-                self._replies.end_impatience()
+            if self._state is IDLE and self._replies.waits.impatient_until and not self._has_unread_input():
+                self._replies.waits.end_impatience()
             return True  # the connection stays open, with no timeout to set and no epoll registration to change
         has_commands = self._has_input or self._errors_owed or self._pipeline.unanswered
         is_over = is_closing or (self._input_has_ended and not has_commands)
@@ -300,11 +300,11 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Sends the client's writes to the peers, and has the event loop resume the client on their acks or timeout."""
         # A worker thread waits for the acks if the connection is closing, at EOF or refusing commands, because the
         # event loop would busy-poll its socket. It also does if the written keys don't fit in one message to the peers.
-        if self._state is not SERVING or self._input_has_ended or self._replies.record.is_large:
+        if self._state is not SERVING or self._input_has_ended or self._replies.waits.needs_batches:
             self._block(self._await_acks)
             return
         self._send_writes()
-        self.deadline = self._replies.deadline
+        self.deadline = self._replies.waits.deadline
         # Only the event loop may schedule its wake-up for the ack timeout. If a worker thread is serving the
         # connection, the loop does so when it gets the connection back.
         if not self._may_block:
@@ -482,7 +482,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         Returns whether replies are left.
         """
         self._send_writes()
-        if self._replies.can_release:
+        if self._replies.waits.can_finish:
             self._release_acked()
         self._send()
         return bool(self._replies.held or self._output.backlog_bytes)
@@ -491,7 +491,7 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
         """Passes the replies whose wait for acks has ended to the send buffer."""
         self._replies.release_acked((self.no_majority_error,))
         self._input_share.release_acked()
-        self.deadline = self._replies.deadline
+        self.deadline = self._replies.waits.deadline
 
     def _run_next(self) -> bool:
         """Parses and runs the next command. Returns False if no complete command has arrived, or parsing has failed."""
@@ -620,8 +620,8 @@ class CommandConnection(ClientConnection, Generic[Request, Reply]):
 
         Does nothing if they have too many keys for one message; `_await_acks` then sends them in batches.
         """
-        if self._replies.held and not self._replies.record.is_large:
-            self._replies.send_writes(on_done=partial(self.server.notify, self))
+        if self._replies.held:
+            self._replies.waits.send(on_done=partial(self.server.notify, self))
 
     def _await_acks(self) -> None:
         """Blocks until the peers have acked the client's writes or the wait times out, then sends their replies."""

@@ -3,28 +3,25 @@
 Invariants:
 
 - Order: replies are sent in the order of their commands, so the replies behind a write's reply are held, too.
-- One wait per pipeline: later writes are sent to the peers while earlier ones still wait. Each write waits at most
-  `WAIT_SECONDS`, counted from when it ran.
 - Counted once: each command is counted and logged once, with the reply that the client actually gets.
 - Timed until the reply: a command's latency begins at `Call.started`, whatever it has waited for since.
 """
 
 import logging
-import math
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, Output, with_sizes
 from gossip.frontends.connection.port import Port
+from gossip.keyspace.ack_waits import AckWaits
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.write_record import WAIT_SECONDS, WriteRecord
 from gossip.observability.metrics import OTHER_METHOD, Tally
-from gossip.sync.push.acks import Acks, PendingWrite
-from gossip.sync.push.wait_setting import WaitSetting
+from gossip.sync.push.acks import Acks
 
 MAX_HELD_BYTES = 1024 * 1024
 """A pipeline pauses once the replies that wait for acks, plus the commands received meanwhile, take this many bytes.
@@ -81,7 +78,6 @@ class Replies:
         client: str,
     ) -> None:
         """`record` has the writes that `executor` makes. `client` is the client's address, for the access log."""
-        self._port = port
         self._executor = executor
         self._output = output
         self._account = account
@@ -93,19 +89,8 @@ class Replies:
         self._writes_seen = 0
         self.held: deque[_Held] = deque()
         """The reply of the oldest write that waits for acks, and all replies after it."""
-        self._waits: deque[tuple[PendingWrite, int]] = deque()
-        """The writes that were sent to peers, oldest first, each with the number of replies that wait for its acks."""
-        self._unsent = 0
-        """Number of replies added to `held` since `send_writes` last sent this client's writes to the peers."""
-        self._unsent_deadline = math.inf
-        """Monotonic time at which the wait for acks will time out for the writes that are yet to be sent to the peers.
-        It counts from when the oldest of them ran; infinite if there is none."""
-        self._reachable_peers = 0
-        """Number of peers that had acked at the last timeout that paused this client's pipelined commands. Until
-        `impatient_until`, its writes wait for only this many acks."""
-        self.impatient_until = 0.0
-        """Monotonic time, in seconds, until which this client's writes wait for acks from only `_reachable_peers`
-        peers, so that a hung peer delays pipelined commands only once. Reset to 0 when all input is processed."""
+        self.waits = AckWaits(record, port.wait, WAIT_SECONDS)
+        """The writes whose replies are held."""
         self._input_bytes = 0
         """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
         self.held_bytes = 0
@@ -133,7 +118,7 @@ class Replies:
         self._writes_seen = self.record.count
         if self.held and call.wants_acks:
             return True
-        if self._unsent_deadline < math.inf:
+        if self.waits.unsent_writes:
             # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
             # the client's earlier writes that are not sent yet.
             return False
@@ -147,11 +132,8 @@ class Replies:
         self.held.append(_Held(chunks, call, status, is_write, size, shared))
         self.held_bytes += size + _REPLY_OVERHEAD_BYTES
         self.private_bytes += _REPLY_OVERHEAD_BYTES + (0 if shared else size)
-        self._unsent += 1
         if is_write:
-            self.record.claim()
-            if self._unsent_deadline == math.inf:
-                self._unsent_deadline = time.monotonic() + WAIT_SECONDS
+            self.waits.add()
 
     def count_in(self, tally: Tally) -> None:
         """Counts further commands in `tally`, the metrics of the thread that takes over the connection."""
@@ -165,40 +147,11 @@ class Replies:
         """Counts `size` bytes, which the client has sent while replies are held, towards `is_full`."""
         self._input_bytes += size
 
-    def end_impatience(self) -> None:
-        """Lets the client's writes wait for all required acks again. Call it once all input is processed."""
-        self.impatient_until = 0.0
-
     @property
     def is_full(self) -> bool:
         """Whether the replies that wait for acks, plus the commands received meanwhile, take so much memory that the
         client's further commands must wait."""
         return self.held_bytes + self._input_bytes > MAX_HELD_BYTES
-
-    @property
-    def deadline(self) -> float:
-        """When the oldest wait for acks times out, on the monotonic clock; infinite if there is none."""
-        return self._waits[0][0].deadline if self._waits else math.inf
-
-    @property
-    def can_release(self) -> bool:
-        """Whether the oldest wait for acks has ended, so that `release_acked` has replies to pass on."""
-        return bool(self._waits) and self._waits[0][0].is_done
-
-    def send_writes(self, on_done: Callable[[], object] | None = None) -> None:
-        """Sends the writes whose replies wait for acks to the peers, unless they were sent before. Returns at once.
-
-        `on_done` is called on another thread if the wait for their acks ends before its timeout.
-        """
-        if self._unsent_deadline < math.inf:
-            is_impatient = self.impatient_until > time.monotonic()
-            wanted = WaitSetting(self._reachable_peers) if is_impatient else self._port.wait
-            self._waits.append((self.record.start(wanted, self._unsent_deadline, on_done), self._unsent))
-        # No new writes, only replies to reads: they go to the client once its preceding write is acked.
-        elif self._unsent:
-            write, count = self._waits.pop()
-            self._waits.append((write, count + self._unsent))
-        self._unsent, self._unsent_deadline = 0, math.inf
 
     def release_acked(self, no_majority: Sequence[bytes]) -> None:
         """Passes the replies that no longer wait for acks to the send buffer. Does not block.
@@ -206,8 +159,8 @@ class Replies:
         `no_majority` is the encoded error that replaces the reply of each write that needed a majority of acks and
         missed it.
         """
-        while self.can_release:
-            self._finish_oldest(no_majority)
+        while self.waits.can_finish:
+            self._release(*self.waits.finish_oldest(), no_majority)
 
     def await_acks(self, no_majority: Sequence[bytes]) -> None:
         """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer.
@@ -217,46 +170,27 @@ class Replies:
         working while a pod is down.
         """
         is_full = self.is_full
-        if not self.record.is_large:
-            self.send_writes()
-        while self._waits:
-            acks = self._finish_oldest(no_majority)
-            if is_full and not acks.is_enough and self.impatient_until < time.monotonic():
-                # The client's further commands sat unread in the socket during this timeout. So that a hung peer does
-                # not delay them again, wait only for as many acks as just arrived, for the next WAIT_SECONDS.
-                self._reachable_peers, self.impatient_until = acks.peers, time.monotonic() + WAIT_SECONDS
-        if self.held:
-            self._unsent, self._unsent_deadline = 0, math.inf
-            self._release(len(self.held), self.record.replicate(self._port.wait, WAIT_SECONDS), no_majority)
-
-    def _finish_oldest(self, no_majority: Sequence[bytes]) -> Acks:
-        write, count = self._waits.popleft()
-        acks = self.record.finish(write)
-        if write.wanted != self._port.wait:
-            acks = Acks(acks.peers, is_enough=False)
-        if not self._waits and self._unsent_deadline == math.inf:
-            # No other write waits for acks, so also send the replies to the reads that followed this write.
-            count, self._unsent = count + self._unsent, 0
-        self._release(count, acks, no_majority)
-        return acks
+        self.waits.send()
+        while self.held:
+            self._release(*self.waits.finish_oldest(delays_commands=is_full), no_majority)
 
     def close(self) -> None:
         """For a client that has gone, frees the replies that wait for acks, and counts their commands in the metrics.
 
         The client's writes still replicate.
         """
-        self.record.mark_unacked()
-        self._waits.clear()
-        self._release(len(self.held), Acks(0, is_enough=True), ())
+        self.waits.close()
+        self._release(Acks(0, is_enough=True), len(self.held), ())
 
-    def _release(self, count: int, acks: Acks, no_majority: Sequence[bytes]) -> None:
-        """Passes the `count` oldest replies that waited for acks to the send buffer. `acks` is the wait's outcome.
+    def _release(self, acks: Acks, writes: int, no_majority: Sequence[bytes]) -> None:
+        """Passes the replies of the oldest `writes` writes to the send buffer, and all others up to the next write's.
 
-        If a required majority is missing, each write gets the encoded error `no_majority` instead of its reply.
+        If `acks` lack a required majority, each write gets the encoded error `no_majority` instead of its reply.
         """
-        unacked_writes = 0
-        for _ in range(count):
-            chunks, call, status, is_write, size, shared = self.held.popleft()
+        held, unacked_writes = self.held, 0
+        while held and (writes or not held[0].is_write):
+            chunks, call, status, is_write, size, shared = held.popleft()
+            writes -= is_write
             self.held_bytes -= size + _REPLY_OVERHEAD_BYTES
             self.private_bytes -= _REPLY_OVERHEAD_BYTES + (0 if shared else size)
             if shared:
