@@ -14,7 +14,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, NoReturn, cast
+from typing import Any, NoReturn
 
 from gossip.atomic.errors import AtomicFailed
 from gossip.config.settings import Settings
@@ -24,7 +24,7 @@ from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port, open_command_port
 from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
-from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, values
+from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, read, values
 from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.frontends.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
 from gossip.frontends.services import Services
@@ -84,12 +84,16 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             self._refuse_oversized(line.spec, command)
         if self._memory.total > self._memory.tight_bytes:
             self._acquire_memory(line.spec, command)
-        reply = self._run(line.spec, command, value)
-        if isinstance(reply, Pending):
-            return cast("Pending[Reply]", reply)  # only reads of several keys stream their replies
-        if line.spec.is_flush:
+        outcome = self._run(line.spec, command, value)
+        if isinstance(outcome, Pending):
+            return outcome.then(partial(self._finish, line.spec))
+        return self._finish(line.spec, outcome)
+
+    def _finish(self, spec: CommandSpec, reply: _Result) -> Reply:
+        """Returns the reply of a command that has run, or the unsent tail of a long one."""
+        if spec.is_flush:
             self._executor.await_acks_of_flush()
-        if line.spec.closes_connection:
+        if spec.closes_connection:
             self._on(Event.END)
         if isinstance(reply, Iterator):
             return self._stream_reply((line,) for line in reply)
@@ -102,13 +106,11 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         # On a draft, a read can't stream its reply, and a refused `set` can't delete the old value.
         return self._login.is_valid() and self._effect(line.spec, command) >= IN_PLACE
 
-    def _run(
-        self, spec: CommandSpec, command: Command, value: bytes, is_slow: bool = False
-    ) -> _Result | Pending[_Result]:
+    def _run(self, spec: CommandSpec, command: Command, value: bytes) -> _Result | Pending[_Result]:
         """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
         run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
         traits = _TRAITS[command.name == b"gats" or b"c" in command.options, not self._call.wants_acks]
-        return self._executor.run(run, command.keys, effect, is_slow or spec.is_slow(command), traits)
+        return self._executor.run(run, command.keys, effect, spec.is_slow(command), traits)
 
     def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:
         """Acquires memory for a read of one value; several are streamed. Blocks, or raises NeedsThread."""
@@ -163,11 +165,16 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         def value_replies() -> Iterator[Reply]:
             for part in batches():
                 assert part.spec, "a line that was validated has a known command"
-                yield from _split_values(cast(Reply, self._run(part.spec, part.parse(), b"", is_slow=True)))
+                command = part.parse()
+                run = partial(self._read_on, command)
+                yield from _split_values(self._executor.run_slow_in_place(run, command.keys, part.spec.effect))
 
         # Sending has a time limit, because the long list of keys occupies part of the server's memory budget for large
         # requests until then, and other clients may be waiting for that memory.
         return self._stream_reply(value_replies(), self.server.limits.request_seconds)
+
+    def _read_on(self, command: Command, keyspace: Keyspace) -> Reply:
+        return read(self._items.on(keyspace), command, b"")
 
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
         """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.

@@ -55,6 +55,14 @@ def test_wait_setting_decides(wait, is_atomic) -> None:
     assert reserves("add b 0 0 1|x", wait) == is_atomic
 
 
+def test_gat_of_many_keys_returns_a_large_value_behind_the_last_full_batch() -> None:
+    api, value = Cluster(3).first, b"v" * 40_000
+    replies_to([b"set last 0 60 40000\r\n%b\r\n" % value], api=api, wait="all")
+    keys = b" ".join(b"absent%d" % number for number in range(250))
+    replies = replies_to([b"gat 900 %b last\r\nmg last t\r\n" % keys], api=api, wait="all")
+    assert replies == b"VALUE last 0 40000\r\n%b\r\nEND\r\nHD t900\r\n" % value
+
+
 def test_failure_is_a_server_error_except_with_noreply() -> None:
     api = node_whose_commits_get_lost()
     replies = replies_to([b"add a 0 0 1 noreply\r\nx\r\nms b 1 ME\r\nx\r\nmn\r\n"], api=api, wait="majority")
