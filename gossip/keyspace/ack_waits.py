@@ -34,6 +34,7 @@ class AckWaits:
         self._sent: deque[tuple[PendingWrite, int]] = deque()
         """Each message that waits for acks, with the number of writes in it."""
         self.unsent_writes = 0
+        """Number of writes that are not sent yet. If `send` leaves any, they need batches."""
         self._unsent_deadline: MonotonicSeconds = math.inf
         self._reachable_peers = 0
         self.impatient_until: MonotonicSeconds = 0.0
@@ -46,17 +47,12 @@ class AckWaits:
             self._unsent_deadline = time.monotonic() + self._seconds
         self.unsent_writes += 1
 
-    @property
-    def needs_batches(self) -> bool:
-        """Whether the unsent writes have too many keys for one message, so that only `finish_oldest` sends them."""
-        return self._record.claimed_keys > GROUP_KEYS
-
     def send(self, on_done: Callable[[], object] | None = None) -> None:
         """Sends the unsent writes to the peers, unless they need batches. Returns at once.
 
         `on_done` is called on another thread if their wait ends before its timeout.
         """
-        if self.unsent_writes and not self.needs_batches:
+        if self.unsent_writes and self._record.claimed_keys <= GROUP_KEYS:
             is_impatient = self.impatient_until > time.monotonic()
             wanted = WaitSetting(self._reachable_peers) if is_impatient else self._wanted
             self._sent.append((self._record.start(wanted, self._unsent_deadline, on_done), self.unsent_writes))

@@ -122,7 +122,7 @@ class PendingAcks(Pending[T]):
 
     def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
         self._waits.send(on_done)
-        return time.monotonic() if self._waits.needs_batches else self._waits.deadline  # only `result` sends batches
+        return time.monotonic() if self._waits.unsent_writes else self._waits.deadline  # only `result` sends batches
 
     @property
     def is_done(self) -> bool:

@@ -76,12 +76,18 @@ class Replies:
         account: Account,
         tally: Tally,
         client: str,
+        no_majority_error: bytes,
     ) -> None:
-        """`record` has the writes that `executor` makes. `client` is the client's address, for the access log."""
+        """`record` has the writes that `executor` makes. `client` is the client's address, for the access log.
+
+        `no_majority_error` replaces the reply of each write that needs a majority of acks and misses it. With `all` or
+        a number of peers, a write keeps its reply, so that the application keeps working while a pod is down.
+        """
         self._executor = executor
         self._output = output
         self._account = account
         self._client = client
+        self._no_majority_error = no_majority_error
         self._logs_commands = port.logs_commands
         self._tally = tally
         """The request metrics of the thread that is serving the connection now."""
@@ -153,26 +159,17 @@ class Replies:
         client's further commands must wait."""
         return self.held_bytes + self._input_bytes > MAX_HELD_BYTES
 
-    def release_acked(self, no_majority: Sequence[bytes]) -> None:
-        """Passes the replies that no longer wait for acks to the send buffer. Does not block.
-
-        `no_majority` is the encoded error that replaces the reply of each write that needed a majority of acks and
-        missed it.
-        """
+    def release_acked(self) -> None:
+        """Passes the replies that no longer wait for acks to the send buffer. Does not block."""
         while self.waits.can_finish:
-            self._release(*self.waits.finish_oldest(), no_majority)
+            self._release(*self.waits.finish_oldest())
 
-    def await_acks(self, no_majority: Sequence[bytes]) -> None:
-        """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer.
-
-        If the port is set to wait for a majority of pods and too few ack, each write gets the error `no_majority`
-        instead of its reply. With `all` or a number of peers, a write keeps its reply, so that the application keeps
-        working while a pod is down.
-        """
+    def await_acks(self) -> None:
+        """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer."""
         is_full = self.is_full
         self.waits.send()
         while self.held:
-            self._release(*self.waits.finish_oldest(delays_commands=is_full), no_majority)
+            self._release(*self.waits.finish_oldest(delays_commands=is_full))
 
     def close(self) -> None:
         """For a client that has gone, frees the replies that wait for acks, and counts their commands in the metrics.
@@ -180,13 +177,10 @@ class Replies:
         The client's writes still replicate.
         """
         self.waits.close()
-        self._release(Acks(0, is_enough=True), len(self.held), ())
+        self._release(Acks(0, is_enough=True), len(self.held))
 
-    def _release(self, acks: Acks, writes: int, no_majority: Sequence[bytes]) -> None:
-        """Passes the replies of the oldest `writes` writes to the send buffer, and all others up to the next write's.
-
-        If `acks` lack a required majority, each write gets the encoded error `no_majority` instead of its reply.
-        """
+    def _release(self, acks: Acks, writes: int) -> None:
+        """Passes on the replies of the oldest `writes` writes, which got `acks`, and all up to the next write's."""
         held, unacked_writes = self.held, 0
         while held and (writes or not held[0].is_write):
             chunks, call, status, is_write, size, shared = held.popleft()
@@ -198,7 +192,7 @@ class Replies:
             if is_write and not acks.is_enough:
                 unacked_writes += 1
                 if self._executor.fails_without_acks:
-                    chunks, status = no_majority, 503
+                    chunks, status = (self._no_majority_error,), 503
             self._output.add(chunks)
             if call:
                 self.count_and_log(call, status, chunks)

@@ -18,10 +18,11 @@ from typing import Any, NoReturn
 
 from gossip.atomic.errors import AtomicFailed
 from gossip.config.settings import Settings
-from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
+from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
 from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, read, values
@@ -71,7 +72,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if (line.length or 0) > MAX_LENGTH:
             # No client sends 2 GiB, so the value's declared length is wrong, and the start of the next command can't be
             # found.
-            self._on(Event.END)
+            self._states.on_commands(Event.END)
         if not self._login.is_valid():
             return self._log_in(line, value)
         if line.batches:
@@ -94,7 +95,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         if spec.is_flush:
             self._executor.await_acks_of_flush()
         if spec.closes_connection:
-            self._on(Event.END)
+            self._states.on_commands(Event.END)
         if isinstance(reply, Iterator):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
@@ -182,7 +183,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         `items` yields the reply's parts, each a value or a line. Returns the unsent tail, with END. Raises ClientGone
         if sending takes more than `seconds` in total.
         """
-        self._await_acks()
+        self._waiting.await_acks()
         part: list[bytes] = []
         size = 0
         for item in items:
@@ -191,7 +192,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             if size > COALESCE_BYTES:
                 started = time.monotonic()
                 self._replies.add(part)
-                self._wait_to_send(min(seconds, self.server.limits.request_seconds), until=self._may_run)
+                self._waiting.send_until(self._flow.may_run, min(seconds, self.server.limits.request_seconds))
                 seconds -= time.monotonic() - started
                 self._call.bytes_sent += size
                 part, size = [], 0

@@ -11,11 +11,12 @@ from functools import partial
 from typing import Any
 
 from gossip.config.settings import Settings
-from gossip.frontends.connection.command_connection import BACKLOG, NO_MAJORITY, CommandConnection, FastCommand
+from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk
 from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
 from gossip.frontends.connection.states import CLOSING, Event
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.commands import strings
@@ -68,8 +69,6 @@ _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for s
 
 class RedisConnection(CommandConnection[Request, Reply]):
     """One Redis client's connection: dispatches its commands, and sends it pub/sub messages."""
-
-    _parser: RedisParser
 
     disconnected = "Redis client disconnected"
     no_majority_error = f"-NOREPLICAS {NO_MAJORITY}\r\n".encode()
@@ -205,7 +204,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             raise CommandError("ERR timeout is negative")
         seconds = min(timeout / 1000 or MAX_WAIT_SECONDS, MAX_WAIT_SECONDS if wanted else WAIT_SECONDS)
         require_worker()
-        self._await_acks()
+        self._waiting.await_acks()
         return self._replies.record.replicate_all(wanted, seconds)
 
     def _reset(self) -> Reply:
@@ -214,7 +213,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._session.reset()
 
     def _quit(self, *_: bytes) -> Reply:
-        self._on(Event.END)
+        self._states.on_commands(Event.END)
         return OK
 
     def _session_bytes(self) -> int:
@@ -253,7 +252,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self.server.notify(self)
 
     def _may_send_messages(self) -> bool:
-        return not (self._is_backed_up or self._state is CLOSING or self._replies.held)
+        return not (self._flow.is_backed_up or self._states.commands is CLOSING or self._replies.held)
 
     def _send_messages(self) -> None:
         turn = _BATCHES_PER_TURN
@@ -274,7 +273,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             raise ClientGone
         self._replies.add(encode_messages(*self._subscriber.take_batch(), self._session.is_resp3))
         if self._output.new_bytes > COALESCE_BYTES:
-            self._send()
+            self._flow.send()
 
     def _disconnect(self) -> None:
         super()._disconnect()

@@ -1,5 +1,6 @@
 """A node's Redis or memcached port in this process."""
 
+import logging
 import socket
 import threading
 from collections.abc import Callable, Collection, Sequence
@@ -15,6 +16,8 @@ from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import WaitSetting
 from tests.support.fakes import receive_all
 from tests.unit.frontends.http.api import Api
+
+_SERVER_LOG = logging.getLogger("gossipcar.serving")
 
 
 class CommandPort:
@@ -63,11 +66,22 @@ class CommandPort:
         raise NotImplementedError
 
     def __enter__(self):
+        self._failures = []
+        _SERVER_LOG.addFilter(self._note_failure)
         self.server.start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Fails the test if a connection has raised an exception, as for an event that its state doesn't expect."""
         self.server.stop()
+        _SERVER_LOG.removeFilter(self._note_failure)
+        if self._failures:
+            raise self._failures[0]
+
+    def _note_failure(self, record: logging.LogRecord) -> bool:
+        if record.msg == "connection failed":
+            self._failures.append(record.exc_info[1])
+        return True
 
     def connect(self) -> socket.socket:
         return socket.create_connection(("127.0.0.1", self.server.port), timeout=30)
