@@ -18,6 +18,7 @@ Invariants:
 - Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes, or earlier if room is short.
 - Usually one node folds: the node with the lowest ID begins a *pass* over the counters when the nodes change, and as
   the map fills. The others look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
+- No node is missed: a node may come and go between two ticks, so its first shard counts as a change of the nodes, too.
 - Bounded: a call of `tick` examines and folds a limited number of shards, in batches that run one after the other.
 """
 
@@ -81,6 +82,7 @@ class Folder:
         self._rng = rng
         self._nodes: Set[int] = frozenset()
         """The IDs of the running nodes at the latest tick, this node's included."""
+        self._shard_owners_seen = 0
         self._fill_at_pass = 0.0
         """How full the map was when the latest pass began, or the lowest fill since."""
         self._next_pass_at = now() + PASS_SECONDS
@@ -122,8 +124,9 @@ class Folder:
     def _follow_nodes(self) -> None:
         own_id = self._store.node_id
         nodes = {own_id, *(node for node in self._peers.awaited() if isinstance(node, int))}
-        if nodes != self._nodes:
-            self._nodes, self._retry_seconds = nodes, 1.0
+        owners_seen = self._store.shard_owners_seen
+        if nodes != self._nodes or owners_seen != self._shard_owners_seen:
+            self._nodes, self._shard_owners_seen, self._retry_seconds = nodes, owners_seen, 1.0
             self._next_pass_at = min(self._next_pass_at, self._now() + (0 if own_id == min(nodes) else PASS_SECONDS))
 
     def _note_outcomes(self) -> None:

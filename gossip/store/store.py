@@ -499,6 +499,11 @@ class Store:
         """Returns the node ID of each shard of the counter `key`; an empty list if the key has no shards."""
         return self._counters.shards.owners_of(key)
 
+    @property
+    def shard_owners_seen(self) -> int:
+        """A number that grows when the first shard of any node arrives."""
+        return self._counters.shards.owners_seen
+
     def expect_fold(self, stamp: UnixMicros) -> None:
         """Notes that this node has consented to a fold with this timestamp."""
         self._counters.expect_fold(stamp)

@@ -91,6 +91,9 @@ FOLD_ORIGIN = 0
 MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
 
+_MAX_KNOWN_PREFIXES = 10_000
+"""Number of shards' key prefixes, one for each node and type of counter, that are remembered as seen."""
+
 MAX_SHARED, MAX_SHARED_LENGTH = 1_000, 16
 """Maximum number and length of the node lists that are interned, so that counters incremented by the same nodes share
 one list. A list names each node by the prefix of its shard's key."""
@@ -285,6 +288,9 @@ class CounterShards:
         self._decoded: dict[bytes, dict[bytes, CounterShard]] = {}
         """Cache of decoded shards for recently changed counters: counter key -> shard's internal key -> shard."""
         self._shared: BoundedDict[tuple[bytes, ...], tuple[bytes, ...]] = BoundedDict(MAX_SHARED)
+        self._known_prefixes: BoundedDict[bytes, None] = BoundedDict(_MAX_KNOWN_PREFIXES)
+        self.owners_seen = 0
+        """Grows when a node's first shard arrives, and rarely otherwise."""
 
     def renew_own_id(self) -> None:
         """Stores this node's further increments in new shards, under a random ID."""
@@ -341,6 +347,9 @@ class CounterShards:
                 self._decoded[name] = {**self.shards_of(name), key: shard}
             if prefix not in prefixes:
                 self.counter_keys[name] = self._share((*prefixes, prefix))
+                if prefix not in self._known_prefixes:
+                    self._known_prefixes[prefix] = None
+                    self.owners_seen += 1
         elif prefix in prefixes:
             if name in self._decoded:
                 self._decoded[name].pop(key, None)

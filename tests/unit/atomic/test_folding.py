@@ -65,6 +65,18 @@ def test_counter_is_folded_from_four_shards_of_former_nodes(former, left):
     assert cluster.values(b"n")[::2] == [b"%d" % (10 * former + 1)] * 2
 
 
+@pytest.mark.parametrize("staying", [1, 3])
+def test_counter_stays_small_although_no_tick_sees_the_pods_that_increment_it(staying):
+    cluster, sizes = Cluster(staying), []
+    folder = cluster.first.atomic.folder
+    for node_id in range(11, 20):
+        leave_shards(cluster, [node_id])
+        folder.tick()
+        wait_until(lambda: all(job.is_done for job in folder._jobs), pause=0.001)
+        sizes.append(max(shards(cluster)))
+    assert (sizes, cluster.values(b"n")) == ([1, 2, 3, 0, 1, 2, 3, 0, 1], [b"90"] * staying)
+
+
 def test_fold_leaves_one_entry_which_a_late_shard_does_not_change():
     cluster = Cluster(3)
     leave_shards(cluster, range(11, 15))
