@@ -53,7 +53,7 @@ class AckWaits:
         `on_done` is called on another thread if their wait ends before its timeout.
         """
         if self.unsent_writes and self._record.claimed_keys <= GROUP_KEYS:
-            is_impatient = self.impatient_until > time.monotonic()
+            is_impatient = self.impatient_until and self.impatient_until > time.monotonic()
             wanted = WaitSetting(self._reachable_peers) if is_impatient else self._wanted
             self._sent.append((self._record.start(wanted, self._unsent_deadline, on_done), self.unsent_writes))
             self.unsent_writes = 0
