@@ -9,7 +9,7 @@ import requests
 from tests.support.cluster import have_equal_stores, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out, releases_to_test
+from tests.support.releases import check_out, releases_before, releases_to_test
 from tests.support.resp import connected
 
 MEMBERS = [random.Random(number).randbytes(18).hex() for number in range(3_000)]
@@ -25,7 +25,7 @@ def received_bytes(node):
 
 
 def test_earlier_release_gets_whole_values_while_others_get_deltas(version, tmp_path, tmp_path_factory):
-    has_sets, ports = version >= "0.6", free_ports(3)
+    has_sets, ports = version not in releases_before("0.6.0"), free_ports(3)
     (tmp_path / "secret").write_text("a secret of 25 bytes here")
     flags = [peers_flag(ports), *[f"--peer-secret-file={tmp_path}/secret"] * (version != "0.2.0")]
     with ExitStack() as stack:

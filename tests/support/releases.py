@@ -27,9 +27,14 @@ RELEASES = {
 """The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 
 
+def releases_before(version: str | None) -> list[str]:
+    """Returns the releases that are older than a version, oldest first; all for None. Text would put 0.10 first."""
+    return [*takewhile(lambda release: release != version, RELEASES)]
+
+
 def releases_to_test(config: pytest.Config, before: str | None = None) -> list[str]:
     """Returns the earlier releases, or those before a version: all with `--full`, and otherwise only the newest."""
-    versions = [*takewhile(lambda version: version != before, RELEASES)]
+    versions = releases_before(before)
     return versions if config.getoption("--full") else versions[-1:]
 
 

@@ -17,8 +17,10 @@ from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
 
-EXPORT_OF_0_6 = (Path(__file__).parent / "exports" / "0.6.jsonl").read_bytes()
-"""Written by `export` of release 0.6. Every later release must import it whole, so never change the file."""
+EXPORT_OF_0_6, EXPORT_OF_0_9 = (
+    (Path(__file__).parent / "exports" / f"{version}.jsonl").read_bytes() for version in ("0.6", "0.9")
+)
+"""Written by `export` of these releases. Every later release must import them whole, so never change the files."""
 
 HEADER = '{"format": "gossipcar-export", "version": 1}\n'
 RECORD = '{"key": "a", "value": "é"}\n'
@@ -119,6 +121,17 @@ def test_export_of_0_6_imports_whole(policy, options):
     assert sorted(key.decode() for key in api.keyspace.all_keys()) == [
         key for key in strings if key.startswith(("flags/", "http/"))
     ]
+
+
+def test_export_of_0_9_imports_whole():
+    api, (batch,) = Api(), batches_of(EXPORT_OF_0_9)
+    assert json.loads(text_of(api.post("/import?line=2", batch.lines)))["imported"] == 39
+    exported = text_of(api.post("/export", b"")).splitlines()
+    for line, original in zip(exported, batch.lines.splitlines(), strict=True):
+        # A counter's total becomes a plain value, unless it is negative.
+        assert json.loads(line) | {"counter": None} == json.loads(original) | {"counter": None}
+    with serving(api=api) as node, node.client() as client:
+        assert client.ask("ZRANGE", "redis:zset", 0, -1, "WITHSCORES") == [b"ann", b"1.5", b"bob", b"3", b"cay", b"3"]
 
 
 @pytest.mark.parametrize("source", [io.BytesIO, Pipe])
