@@ -115,7 +115,8 @@ LIMITS = {
         ("its text", _size(scripts.MAX_SOURCE_BYTES), _OVER),
         (
             "scripts that a node runs at once",
-            f"{scripts.MAX_SMALL_SCRIPTS}, and {scripts.MAX_LARGE_SCRIPTS} of over {_size(scripts.MAX_SMALL_BYTES)}",
+            f"{scripts.MAX_SMALL_SCRIPTS} that need up to {_size(scripts.MAX_SMALL_BYTES)} each, "
+            f"plus {scripts.MAX_LARGE_SCRIPTS} that needs more",
             f"`BUSY` after {scripts.MAX_QUEUE_SECONDS:g} s",
         ),
     ],
