@@ -182,7 +182,7 @@ class TransactionRunner:
             return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])
         with keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, plan.is_slow):
             steps = (partial(self._runner.call, command, args) for command, args in transaction.commands)
-            return partial(_reply_setting_hint, self._finish(transaction, steps))
+            return partial(_reply_or_raise, self._finish(transaction, steps))
 
     def _run_on_draft(self, transaction: Transaction, draft: Keyspace) -> Iterator[_Step]:
         """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
@@ -209,7 +209,7 @@ class TransactionRunner:
             elif isinstance(reply, StoredStrings):
                 kept_values.add(id(reply.source))
             reply_bytes += size
-            yield partial(_reply_setting_hint, reply)
+            yield partial(_reply_or_raise, reply)
 
     def _run_script(self, command: CommandSpec, args: Args, database: Database, budget: Budget) -> _Step:
         call = ScriptCall(self._port, self._session, self._runner, database, budget)
@@ -218,7 +218,7 @@ class TransactionRunner:
         except ScriptStopped:
             raise  # the draft has a part of the script's writes, so the whole transaction fails
         except CommandError as error:
-            return partial(_reply_setting_hint, error_for(error))
+            return partial(_reply_or_raise, error_for(error))
         return call.finish
 
     def _finish(self, transaction: Transaction, steps: Iterable[_Step]) -> Reply:
@@ -257,7 +257,7 @@ def _take_step(step: _Step) -> Reply:
     return step()
 
 
-def _reply_setting_hint(reply: Reply) -> Reply:
+def _reply_or_raise(reply: Reply) -> Reply:
     if isinstance(reply, CommandError):
         raise reply
     return reply
