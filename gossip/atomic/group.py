@@ -9,6 +9,7 @@ Invariants:
 - Own version: a group's writes share one timestamp, and thus one version. After a reply has shown the version of a
   changed key, later jobs on that key are deferred.
 - Bounded: the limits below bound the time for which a group holds its keys and its thread, and the size of its commit.
+  A group also defers its remaining jobs once the work of its jobs together is slow.
 """
 
 import math
@@ -20,6 +21,7 @@ from gossip.atomic.messages import fit_one_reservation
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
+from gossip.store.entries.work import is_slow_work
 from gossip.store.errors import WriteRefused, detached
 
 MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
@@ -82,7 +84,7 @@ class Group:
         Returns the further keys that jobs have found. Another call, with a new draft, replaces the outcomes.
         """
         self.forget_outcomes()
-        ends_at, value_bytes = cpu_seconds() + MAX_RUN_SECONDS, 0
+        ends_at, value_bytes, work = cpu_seconds() + MAX_RUN_SECONDS, 0, 0
         shown: set[bytes] = set()
         wanted: set[bytes] = set()  # the keys of the jobs that have found further ones
         # A command that could keep other jobs waiting raises NeedsThread, and gets a group of its own next time.
@@ -104,9 +106,10 @@ class Group:
                 if job.has_run and job.shows_version:
                     shown.update(filter(draft.is_changed, draft.used_keys))
                 value_bytes += used_bytes
+                work += draft.command_work
                 # A script that is alone may have written more than the scheduler's thread should store and encode.
                 self.is_slow = self.is_slow or (job.is_script and used_bytes >= MAX_USED_BYTES)
-                if value_bytes >= MAX_USED_BYTES or cpu_seconds() >= ends_at:
+                if value_bytes >= MAX_USED_BYTES or is_slow_work(work) or cpu_seconds() >= ends_at:
                     break
         return wanted - self.keys
 

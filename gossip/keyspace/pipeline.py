@@ -15,6 +15,8 @@ from typing import Any
 from gossip.atomic.job import Job
 from gossip.atomic.scheduler import Scheduler
 from gossip.keyspace.pending import PendingJob
+from gossip.net.blocking import require_worker
+from gossip.store.entries.work import Work, is_slow_work
 
 MAX_PIPELINED_JOBS, MAX_UNANSWERED = 100, 500
 """The most jobs in a pipeline; and the most commands, with those that need no job, such as MULTI."""
@@ -46,6 +48,8 @@ class Pipeline:
         self._plain_in_a_row = 0
         self._is_mixed = False
         """Whether a plain command has had to wait for jobs since the client's input was last processed in full."""
+        self._work: Work = 0
+        """The work of the client's commands since its input was last processed in full, or it last left the loop."""
 
     # Adding commands
 
@@ -76,9 +80,20 @@ class Pipeline:
             self._keys |= outcome.job.keys
             self._plain_in_a_row = 0 if outcome.is_atomic else self._plain_in_a_row + 1
 
+    def spend(self, work: Work) -> None:
+        """Counts the work of a command that is about to run. Raises NeedsThread once the pipeline's work is slow.
+
+        A command behind unanswered ones is not counted, because it will run in a group.
+        """
+        if not self.unanswered:
+            self._work += work
+            if is_slow_work(self._work):
+                self._work = 0
+                require_worker()
+
     def on_input_processed(self) -> None:
         """Notes that no further command has arrived."""
-        self._is_mixed = False
+        self._is_mixed, self._work = False, 0
 
     # Running and answering them
 

@@ -20,6 +20,7 @@ from gossip.store.counters.pn_counter import FOLD_ORIGIN, integer_of
 from gossip.store.entries.attributes import split_attributes
 from gossip.store.entries.entry import Entry, has_value
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
+from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.store import Condition, Store
 
@@ -96,6 +97,8 @@ class Draft:
         """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
         """Whether the current command has changed any key."""
+        self.command_work: Work = 0
+        """The work that the current command has announced with `add_work`."""
         self.shown_time: UnixMicros = 0
         """The latest result of `time`; 0 if no command has asked."""
         self._seed: int | None = None
@@ -256,7 +259,7 @@ class Draft:
 
         `seed` decides the command's random choices.
         """
-        self._seed, self._rng = seed, None
+        self._seed, self._rng, self.command_work = seed, None, 0
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
 
     @property
@@ -264,6 +267,10 @@ class Draft:
         """The source of the current command's random choices."""
         self._rng = self._rng or random.Random(self._seed)
         return self._rng
+
+    def add_work(self, work: Work) -> None:
+        """Notes work that the current command is about to do on the draft's values."""
+        self.command_work += work
 
     def undo_command(self) -> None:
         """Takes back the changes of the current command."""

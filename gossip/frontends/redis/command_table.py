@@ -8,7 +8,15 @@ from functools import partial
 
 from gossip.frontends.redis.commands import estimates
 from gossip.frontends.redis.commands.key_commands import KEY_COMMANDS
-from gossip.frontends.redis.commands.spec import ALL_ARGS, ANY_NUMBER, Args, CommandSpec, InTransaction, always, having
+from gossip.frontends.redis.commands.spec import (
+    ALL_ARGS,
+    ANY_NUMBER,
+    Args,
+    CommandSpec,
+    InTransaction,
+    having,
+    unbounded,
+)
 from gossip.frontends.redis.resp.replies import Reply
 from gossip.frontends.redis.session import Session
 from gossip.keyspace.effect import ATOMIC, READ
@@ -26,7 +34,7 @@ def _control(max_args: int = 0) -> CommandSpec:
 
 def _script(writes: bool) -> CommandSpec:
     """Returns the command table's entry for EVAL or one of its variants, which `script_call.py` handles."""
-    row = CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, is_slow=always)
+    row = CommandSpec(None, 2, ANY_NUMBER, effect=having(ATOMIC), writes=writes, argument_work=unbounded)
     return row._replace(memory=lambda database, args: estimates.whole_values(database, _declared_keys(args)))
 
 
@@ -35,15 +43,15 @@ _SPECS: dict[bytes, CommandSpec] = {
     **KEY_COMMANDS,
     b"PUBLISH": CommandSpec(Session.publish, 2, 2),
     b"SUBSCRIBE": _subscription(Session.subscribe, 1),
-    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(is_slow=always),
+    b"PSUBSCRIBE": _subscription(partial(Session.subscribe, is_pattern=True), 1)._replace(argument_work=unbounded),
     b"UNSUBSCRIBE": _subscription(Session.unsubscribe, 0),
     b"PUNSUBSCRIBE": _subscription(partial(Session.unsubscribe, is_pattern=True), 0),
-    b"PUBSUB": CommandSpec(Session.pubsub, 1, ANY_NUMBER, effect=having(READ), is_slow=always),
+    b"PUBSUB": CommandSpec(Session.pubsub, 1, ANY_NUMBER, effect=having(READ), argument_work=unbounded),
     b"EVAL": _script(writes=True),
     b"EVALSHA": _script(writes=True),
     b"EVAL_RO": _script(writes=False),
     b"EVALSHA_RO": _script(writes=False),
-    b"SCRIPT": CommandSpec(Session.script, 1, ANY_NUMBER, is_slow=always),
+    b"SCRIPT": CommandSpec(Session.script, 1, ANY_NUMBER, argument_work=unbounded),
     b"MULTI": _control(),
     b"EXEC": _control(),
     b"DISCARD": _control(),

@@ -23,6 +23,7 @@ from gossip.keyspace.pending import Pending
 from gossip.net.connection import COALESCE_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
+from gossip.store.entries.work import is_slow_work
 from gossip.store.errors import WriteRefused
 
 
@@ -39,8 +40,13 @@ class CommandRunner:
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
-        executor.replica_for(effect)  # `is_slow` may read the keys
-        is_slow = command.is_slow(database, args)
+        executor.replica_for(effect)  # the estimate may read the keys
+        work = command.argument_work(args)
+        if command.value_work:
+            value_work = command.work_on_values(database, args, work)
+            executor.pipeline.spend(value_work)
+            work += value_work
+        is_slow = is_slow_work(work)
         if is_slow or self._memory.total > self._memory.tight_bytes:
             executor.replica_for(effect, is_slow)
             self.acquire_memory(command, args, is_slow)
@@ -67,8 +73,7 @@ class CommandRunner:
 
     def _call_on(self, command: CommandSpec, args: Args, keyspace: Keyspace) -> Reply:
         """Calls the handler of a command that uses keys, with the selected database on `keyspace`."""
-        assert command.run
-        return command.run(self._session.database.on(keyspace), *args)
+        return command.run_on(self._session.database.on(keyspace), args)
 
     # Results
 

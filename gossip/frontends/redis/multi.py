@@ -17,7 +17,7 @@ from gossip.frontends.connection.output import Chunk, coalesce
 from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.command_table import RUNS_SCRIPT, SCRIPT, SELECT
 from gossip.frontends.redis.commands.database import Database
-from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
+from gossip.frontends.redis.commands.spec import READ_WORK, Args, CommandSpec, InTransaction
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.resp.bulk_strings import StoredStrings
 from gossip.frontends.redis.resp.replies import (
@@ -39,8 +39,9 @@ from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
 from gossip.keyspace.effect import READ, Traits
 from gossip.keyspace.executor import Executor
-from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES, Keyspace
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending, then
+from gossip.store.entries.work import is_slow_work
 from gossip.store.errors import WriteRefused
 
 _QUEUED = SimpleString(b"QUEUED")
@@ -113,7 +114,7 @@ class TransactionRunner:
         """WATCH: makes the next EXEC run only if no client of any node changes one of the keys before it."""
         if self.open:
             return CommandError("ERR WATCH inside MULTI is not allowed")  # raising would abort the transaction
-        keyspace = self._executor.replica_for(READ, is_slow=len(names) > MAX_SHORT_READS)
+        keyspace = self._executor.replica_for(READ, is_slow_work(READ_WORK * len(names)))
         self._watched.add(map(self._session.database.key, names), keyspace)
         return OK
 
@@ -145,6 +146,7 @@ class TransactionRunner:
         if transaction.is_aborted:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
         plan = self._plan(transaction)
+        self._executor.pipeline.spend(plan.value_work)
         self._acquire_memory(transaction, plan)
         # The watched keys are copied, because the connection stops watching them before a pending command runs.
         run = partial(self._run_on, transaction, plan, copy(self._watched))
@@ -156,7 +158,9 @@ class TransactionRunner:
     # Running a transaction
 
     def _plan(self, transaction: Transaction) -> Plan:
-        self._executor.replica_for(transaction.effect, is_slow=transaction.is_large)  # planning reads the keys
+        self._executor.replica_for(
+            transaction.effect, is_slow_work(transaction.argument_work)
+        )  # planning reads the keys
         try:
             return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
@@ -167,12 +171,18 @@ class TransactionRunner:
     def _acquire_memory(self, transaction: Transaction, plan: Plan) -> None:
         """Acquires memory for a transaction's writes and replies. Blocks, or raises NeedsThread."""
         self._executor.replica_for(plan.effect, plan.is_slow)
-        size = sum(plan.sizes.values())
+        size, by_key = sum(plan.sizes.values()), dict[bytes, int]()
         for command, args, database in _with_databases(transaction, self._session.database):
-            if command.memory:
-                written = sum(plan.sizes.get(database.key(name), 0) for name in args[command.keys])
-                size += command.memory(database, args) + (0 if command.writes else written)
-        self._runner.acquire_bytes(size, plan.is_slow)
+            if not command.memory:
+                continue
+            written = sum(plan.sizes.get(database.key(name), 0) for name in args[command.keys])
+            estimate = command.memory(database, args) + (0 if command.writes else written)
+            if command.fields is None:
+                size += estimate
+            else:  # each estimate allows for the whole collection, which its different fields don't exceed together
+                key = database.key(args[0])
+                by_key[key] = max(by_key.get(key, 0), estimate)
+        self._runner.acquire_bytes(size + sum(by_key.values()), plan.is_slow)
 
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
@@ -196,9 +206,8 @@ class TransactionRunner:
             if not command.is_on_database and command is not SCRIPT:
                 yield partial(self._runner.call, command, args)
                 continue
-            assert command.run
             try:
-                reply = command.run(database if command.is_on_database else self._session, *args)
+                reply = command.run_on(database, args) if command.is_on_database else self._runner.call(command, args)
             except WriteRefused as error:
                 reply = error_for(error)
             size = size_of(reply)
@@ -233,7 +242,7 @@ class TransactionRunner:
             encoded = self._runner.encode(reply, command.label, size)
             size += sum(map(len, encoded))
             chunks += encoded
-            if not number % MAX_SHORT_WRITES and transaction.is_large:
+            if not number % MAX_SHORT_WRITES and is_slow_work(transaction.argument_work):
                 time.sleep(0)  # releases the GIL, so that other clients are served
         return EncodedReply(coalesce(chunks))
 

@@ -42,6 +42,7 @@ from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import Pending, then
 from gossip.net.blocking import may_block, require_worker
 from gossip.net.errors import NeedsThread
+from gossip.store.entries.work import is_slow_work
 from gossip.store.errors import WriteRefused
 
 _WITHOUT_EFFECT = ("ping", "echo", "info")
@@ -173,10 +174,9 @@ class ScriptCall:
             self._check_lengths(command, args)
             self._budget.spend_bytes(size := _held_bytes(args))
             paid_bytes += size
-        if not may_block() and command.is_slow(self._database, args):
+        if not may_block() and is_slow_work(command.argument_work(args)):
             raise NeedsThread
-        assert command.run
-        reply = command.run(self._database, *args)
+        reply = command.run_on(self._database, args)
         self._unpaid_bytes += max(0, self._draft.held_bytes - paid_bytes)  # as after COPY
         # A script that adds one member to a large set is still brief, because a group bounds its values itself.
         if self._unpaid_bytes and (may_block() or self._unpaid_bytes > MAX_USED_BYTES):

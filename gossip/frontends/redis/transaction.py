@@ -6,20 +6,20 @@ from typing import NamedTuple
 
 from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
 from gossip.frontends.redis.commands.database import Database
-from gossip.frontends.redis.commands.spec import CommandSpec
+from gossip.frontends.redis.commands.spec import READ_WORK, WRITE_WORK, CommandSpec
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES
 from gossip.frontends.redis.resp.replies import CommandError, OverLimit
 from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, READ_WRITE, Effect
 from gossip.keyspace.keys import check_key
-from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
+from gossip.store.entries.work import Work, is_slow_work
 
 MAX_COMMANDS, MAX_BYTES = 100_000, 48 * 2**20
 """The most commands, and bytes, in one transaction. The bytes include the memory overhead of each argument."""
 
-_MAX_SHORT_BYTES = 2**20
-"""A transaction with more bytes of commands is slow."""
+_BYTE_WORK: Work = 4
+"""The work to plan and to store one byte of a command."""
 _ATTRIBUTES_BYTES = 96
 """The most bytes that the store adds to a Redis value: metadata such as the expiry, or a node's share of a counter."""
 
@@ -34,6 +34,8 @@ class Plan(NamedTuple):
     sizes: dict[bytes, int]
     """The most bytes that the transaction may write under each key."""
     effect: Effect
+    value_work: Work
+    """The commands' work on stored collections. It is summed only until the transaction is slow."""
     is_slow: bool
 
 
@@ -48,7 +50,8 @@ class Transaction:
         """Whether a command was refused while queueing, so that EXEC fails and runs no command."""
         self.effect = NONE
         """The greatest effect of a queued command. That of the commands together may be greater still."""
-        self._key_operations = 0
+        self.argument_work: Work = 0
+        """The part of the transaction's work that doesn't depend on stored values. It includes that of `plan`."""
 
     def add(self, command: CommandSpec, args: Sequence[bytes]) -> None:
         """Queues a command for EXEC. Raises OverLimit if the transaction has too many commands or bytes."""
@@ -60,16 +63,13 @@ class Transaction:
         self.commands.append((command, args))
         self.size += size
         self.effect = max(self.effect, command.effect(args))
-        self._key_operations += max(1, len(keys_of(command, args)))
+        # Each command and each key is planned, locked and answered, which is about as much work as a write.
+        overhead = max(WRITE_WORK * max(1, len(keys_of(command, args))), _BYTE_WORK * size)
+        self.argument_work += max(overhead, command.argument_work(args))
 
     def abort(self) -> None:
         """Drops the queued commands, and makes EXEC fail."""
         self.commands, self.size, self.is_aborted = [], 0, True
-
-    @property
-    def is_large(self) -> bool:
-        """Whether the transaction is slow by its size alone, so that even planning it is."""
-        return self._key_operations > MAX_SHORT_WRITES or self.size > _MAX_SHORT_BYTES
 
     @property
     def uses_only_keys(self) -> bool:
@@ -89,7 +89,8 @@ class Transaction:
         written: set[bytes] = set()
         sizes: dict[bytes, int] = {}
         effect = ATOMIC if watched else self.effect
-        uses_all_keys, is_slow = False, self.is_large or len(watched) > MAX_SHORT_READS
+        uses_all_keys = publishes = False
+        argument_work, value_work = self.argument_work + READ_WORK * len(watched), 0
         for command, args in self.commands:
             if command is SELECT:
                 try:
@@ -97,8 +98,8 @@ class Transaction:
                 except CommandError:
                     continue  # an invalid SELECT keeps the database, and gets its error reply during EXEC
             uses_all_keys = uses_all_keys or command.uses_all_keys
-            # PUBLISH may meet backpressure, and a transaction that has begun can't move to a worker thread.
-            is_slow = is_slow or command is PUBLISH or command.is_slow(database, args)
+            publishes = publishes or command is PUBLISH
+            value_work += command.work_on_values(database, args, argument_work + value_work)
             keys = [*map(database.key, keys_of(command, args))]
             values = [*command.sizes(args, partial(_planned_bytes, database, sizes))]
             # INCR reads its key, because it stores a value that depends on the old one. SET, DEL and EXPIRE do not.
@@ -115,7 +116,9 @@ class Transaction:
                 sizes[key] = max(sizes.get(key, 0), size + _ATTRIBUTES_BYTES)
         if written and effect is READ:
             effect = READ_WRITE
-        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, is_slow)
+        # PUBLISH may meet backpressure, and a transaction that has begun can't move to a worker thread.
+        is_slow = publishes or is_slow_work(argument_work + value_work)
+        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, value_work, is_slow)
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

@@ -224,10 +224,7 @@ class Fields:
         """Returns up to `count` different random fields. Each is equally likely, whatever its length."""
         if count >= len(self):
             return self
-        # A random offset is the start of a field once in so many tries, so a few fields are found without a walk.
-        # A try takes about as long as a walk over four fields.
-        tries = count * len(self.encoded) // len(self)
-        if 4 * tries < len(self) and count <= MAX_COMPARED_FIELDS:
+        if (tries := self.tries_to_sample(count)) is not None:
             offsets = map(rng.randrange, repeat(FIRST_OFFSET, 100 * tries), repeat(len(self.encoded)))
             starts: dict[int, None] = {}
             for offset in offsets:
@@ -238,6 +235,13 @@ class Fields:
             if len(starts) == count:
                 return self.concatenate(self.from_parts(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
         return self.select(_random_mask(len(self), count, rng))
+
+    def tries_to_sample(self, count: int) -> int | None:
+        """Returns about how many random offsets `sample` tries for `count` fields; None if it walks over all fields."""
+        # A random offset is the start of a field once in so many tries, so a few fields are found without a walk.
+        # A try takes about as long as a walk over four fields.
+        tries = count * len(self.encoded) // max(1, len(self))
+        return tries if 4 * tries < len(self) and count <= MAX_COMPARED_FIELDS else None
 
     # Offsets. That of a field is where it starts in `encoded`. The offset after the last field is the length.
 
@@ -292,11 +296,6 @@ class Fields:
             return None
         _, value_start, end = found
         return _unescape(self.encoded[value_start:end])
-
-    def stored_bytes(self, field: bytes) -> int:
-        """Returns the bytes that a field's value takes in the collection; 0 if the field is missing."""
-        _, value_start, end = self._locate(field) or (0, 0, 0)
-        return end - value_start
 
     def get_many(self, fields: Sequence[bytes]) -> list[bytes | None]:
         """Returns the value of each field, with None for each missing field. A repeated field is copied once."""

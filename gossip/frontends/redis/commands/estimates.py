@@ -2,17 +2,18 @@
 
 The command table names each command's estimate (`CommandSpec.memory`), and the client acquires that much memory
 (`gossip.frontends.connection.shares`). An estimate counts no cache hit, and is no promise: a value may still change.
+It makes no search, because it may run on an event loop.
 """
 
 from collections.abc import Sequence
 
 from gossip.frontends.redis.commands.arguments import is_integer
-from gossip.frontends.redis.commands.collection import MAX_DECODED_FIELDS, MAX_SAMPLES
+from gossip.frontends.redis.commands.collection import MAX_DECODED_FIELDS, MAX_SAMPLES, peek_fields
 from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.entry import Entry
-from gossip.store.entries.sorted_set import Range
 from gossip.store.entries.value_types import STRING
 
 _OBJECT_BYTES = 100
@@ -28,25 +29,28 @@ def whole_values(database: Database, names: Sequence[bytes]) -> int:
     return size * len(names) // len(sampled) if size else 0
 
 
-def all_of(fields: Fields | Range) -> int:
-    """Estimates a command that uses each of these fields."""
-    return 2 * fields.size + _OBJECT_BYTES * min(len(fields), MAX_DECODED_FIELDS)
-
-
-def named_fields(database: Database, args: Sequence[bytes]) -> int:
-    """Estimates a command such as HMGET, whose arguments are a key and some of its fields."""
-    if len(args) - 1 > MAX_SEARCHES:
+def named_fields(database: Database, args: Sequence[bytes], fields: slice) -> int:
+    """Estimates a command such as SADD, which decodes its collection only if it names many fields."""
+    if len(args[fields]) > MAX_SEARCHES:
         return whole_values(database, args[:1]) + _OBJECT_BYTES * len(args)
-    return sum(map(_fields(database, args[0]).stored_bytes, args[1:]))
+    return 0
+
+
+def named_values(database: Database, args: Sequence[bytes]) -> int:
+    """Estimates HGET or HMGET. Without a search, any field's value may be nearly the whole hash."""
+    return max(named_fields(database, args, slice(1, None)), peek_fields(database, args[0]).size)
 
 
 def random_fields(database: Database, args: Sequence[bytes]) -> int:
     """Estimates a command such as SRANDMEMBER, whose arguments are a key and perhaps a count."""
-    fields, count = _fields(database, args[0]), random_count(args)
-    if not fields:
-        return 0
-    average = 2 * len(fields.encoded) // len(fields) + _OBJECT_BYTES
-    return average * (min(-count, MAX_SAMPLES) * 2 if count < 0 else min(count, len(fields)))
+    fields, count = peek_fields(database, args[0]), random_count(args)
+    return _bytes_per_field(fields) * (min(-count, MAX_SAMPLES) * 2 if count < 0 else min(count, len(fields)))
+
+
+def members_in_range(database: Database, args: Sequence[bytes], syntax: RangeSyntax) -> int:
+    """Estimates ZRANGE or a variant."""
+    members = peek_fields(database, args[0])
+    return min(_bytes_per_field(members) * syntax.max_count(args[1:], len(members)), _all_of(members))
 
 
 def random_count(args: Sequence[bytes]) -> int:
@@ -59,10 +63,13 @@ def listing(_database: Database, _args: Sequence[bytes]) -> int:
     return _LISTING_BYTES
 
 
-def _fields(database: Database, name: bytes) -> Fields:
-    entry = database.peek(name)
-    return Fields(entry.value if entry and entry.value_type is not STRING else None)
+def _bytes_per_field(fields: Fields) -> int:
+    return 2 * len(fields.encoded) // len(fields) + _OBJECT_BYTES if fields else 0
+
+
+def _all_of(fields: Fields) -> int:
+    return 2 * fields.size + _OBJECT_BYTES * min(len(fields), MAX_DECODED_FIELDS)
 
 
 def _bytes_to_use(entry: Entry) -> int:
-    return len(entry.value or b"") + _OBJECT_BYTES if entry.value_type is STRING else all_of(Fields(entry.value))
+    return len(entry.value or b"") + _OBJECT_BYTES if entry.value_type is STRING else _all_of(Fields(entry.value))

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from gossip.frontends.redis.commands import (
-    collection,
     estimates,
     expiry,
     hashes,
@@ -13,9 +12,9 @@ from gossip.frontends.redis.commands import (
     sets,
     sorted_sets,
     strings,
+    value_work,
 )
 from gossip.frontends.redis.commands.arguments import MAX_FLOAT_BYTES, is_integer
-from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.sorted_set_arguments import By, RangeSyntax
 from gossip.frontends.redis.commands.spec import (
     ALL_ARGS,
@@ -23,14 +22,15 @@ from gossip.frontends.redis.commands.spec import (
     EVERY_OTHER_ARG,
     FIRST_ARG,
     NO_KEYS,
+    READ_WORK,
+    WRITE_WORK,
     Args,
     CommandSpec,
-    IsSlow,
     Sizes,
-    always,
     having,
-    more_args_than,
     no_sizes,
+    per_argument,
+    unbounded,
 )
 from gossip.frontends.redis.resp.replies import Reply
 from gossip.keyspace.effect import (
@@ -44,13 +44,15 @@ from gossip.keyspace.effect import (
     READ_WRITE,
     Effect,
 )
-from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import encoded_bytes
 from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
 
 Handler = Callable[..., Reply]
 
 _SECOND_ARG, _FIRST_TWO_ARGS, _LATER_ARGS = slice(1, 2), slice(2), slice(1, None)
+_THIRD_ARG, _FIRST_OF_PAIRS = slice(2, 3), slice(1, None, 2)
+_SCORED_MEMBERS = slice(-1, 0, -2)
+"""Selects the members of ZADD from the end, because options come before them. It may select options, too."""
 _MAX_INTEGER_BYTES = 20
 _OPTIONS_THAT_READ = frozenset((b"NX", b"XX", b"GET", b"KEEPTTL"))
 """The options of SET that make it depend on the key's current value."""
@@ -67,13 +69,13 @@ def _read(run: Handler, min_args: int, max_args: int, names: slice = FIRST_ARG) 
         is_on_database=True,
         keys=names,
         effect=having(READ),
-        is_slow=more_args_than(MAX_SHORT_READS),
+        argument_work=per_argument(READ_WORK),
     )
 
 
 def _all_keys(run: Handler, min_args: int, max_args: int) -> CommandSpec:
     """Returns the row of a command such as KEYS, which iterates over the whole database."""
-    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, is_slow=always)
+    return _read(run, min_args, max_args, NO_KEYS)._replace(uses_all_keys=True, argument_work=unbounded)
 
 
 def _flush(run: Handler) -> CommandSpec:
@@ -85,9 +87,10 @@ def _write(
     run: Handler, min_args: int, max_args: int, sizes: Sizes = no_sizes, names: slice = FIRST_ARG
 ) -> CommandSpec:
     """Returns the row of a command such as DEL or PERSIST, whose reply tells what it has found."""
-    return CommandSpec(
-        run, min_args, max_args, is_on_database=True, keys=names, sizes=sizes, effect=having(CHECKED), writes=True
-    )
+    row = _read(run, min_args, max_args, names)._replace(sizes=sizes, effect=having(CHECKED), writes=True)
+    if names is FIRST_ARG:
+        return row
+    return row._replace(argument_work=lambda args: max(WRITE_WORK * len(args[names]), row.argument_work(args)))
 
 
 def _increment(run: Handler, args: int) -> CommandSpec:
@@ -112,10 +115,6 @@ def _atomic(
     return _write(run, min_args, max_args, sizes, names)._replace(effect=having(ATOMIC))
 
 
-def _also_slow(row: CommandSpec, is_slow: IsSlow) -> CommandSpec:
-    return row._replace(is_slow=lambda database, args: row.is_slow(database, args) or is_slow(database, args))
-
-
 def _whole_values(row: CommandSpec) -> CommandSpec:
     """Marks a command such as MGET, which needs memory for the whole value of each of its keys."""
     return row._replace(memory=lambda database, args: estimates.whole_values(database, args[row.keys]))
@@ -123,38 +122,39 @@ def _whole_values(row: CommandSpec) -> CommandSpec:
 
 def _all_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
-    return _also_slow(_whole_values(row), lambda database, args: collection.is_large(database, args[row.keys]))
+    return _whole_values(row)._replace(value_work=partial(value_work.all_fields, keys=row.keys))
 
 
-def _named_fields(row: CommandSpec) -> CommandSpec:
-    """Marks a command such as HMGET, which decodes its whole collection if it names many fields."""
-    row = row._replace(memory=estimates.named_fields)
-    return _also_slow(row, lambda database, args: collection.is_large(database, args[:1], len(args) - 1))
+def _named_fields(row: CommandSpec, fields: slice = _LATER_ARGS) -> CommandSpec:
+    """Marks a command such as SADD, which uses only the fields that `fields` selects from its arguments."""
+    return row._replace(
+        fields=fields,
+        value_work=partial(value_work.named_fields, fields=fields, writes=row.writes),
+        memory=partial(estimates.named_fields, fields=fields),
+    )
+
+
+def _named_values(row: CommandSpec) -> CommandSpec:
+    """Marks HGET or HMGET, whose reply has the values of the fields that it names."""
+    return _named_fields(row)._replace(memory=estimates.named_values)
 
 
 def _random_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as SRANDMEMBER, whose reply may be long even for a small collection."""
+    return row._replace(value_work=partial(value_work.random_fields, writes=row.writes), memory=estimates.random_fields)
 
-    def is_slow(database: Database, args: Args) -> bool:
-        return collection.is_large(database, args[:1], abs(estimates.random_count(args)))
 
-    return _also_slow(row._replace(memory=estimates.random_fields), is_slow)
+def _searches(row: CommandSpec, count: int) -> CommandSpec:
+    """Marks a command such as ZRANK, which searches or counts through each of its collections `count` times."""
+    return row._replace(value_work=partial(value_work.searches, keys=row.keys, count=count))
 
 
 def _range(syntax: RangeSyntax) -> CommandSpec:
     """Returns the row of ZRANGE or a variant, which decodes only the members of its range."""
-
-    def is_slow(database: Database, args: Args) -> bool:
-        if not collection.is_large(database, args[:1]):
-            return False
-        found = sorted_sets.peek_range(database, args, syntax)
-        return collection.is_long_walk(len(found), found.size)
-
-    def memory(database: Database, args: Args) -> int:
-        return estimates.all_of(sorted_sets.peek_range(database, args, syntax))
-
-    row = _read(partial(sorted_sets.zrange, syntax=syntax), 3, ANY_NUMBER)
-    return _also_slow(row._replace(memory=memory), is_slow)
+    return _read(partial(sorted_sets.zrange, syntax=syntax), 3, ANY_NUMBER)._replace(
+        value_work=partial(value_work.members_in_range, syntax=syntax),
+        memory=partial(estimates.members_in_range, syntax=syntax),
+    )
 
 
 def _combine(operation: sets.Operation) -> CommandSpec:
@@ -285,24 +285,24 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"DECRBY": _increment(strings.decrby, 2),
     b"INCRBYFLOAT": _atomic(strings.incrbyfloat, 2, 2, _at_most(MAX_FLOAT_BYTES)),
     # Hashes
-    b"HGET": _named_fields(_read(hashes.hget, 2, 2)),
-    b"HMGET": _named_fields(_read(hashes.hmget, 2, ANY_NUMBER)),
-    b"HEXISTS": _read(hashes.hexists, 2, 2),
-    b"HSTRLEN": _read(hashes.hstrlen, 2, 2),
+    b"HGET": _named_values(_read(hashes.hget, 2, 2)),
+    b"HMGET": _named_values(_read(hashes.hmget, 2, ANY_NUMBER)),
+    b"HEXISTS": _named_fields(_read(hashes.hexists, 2, 2)),
+    b"HSTRLEN": _named_fields(_read(hashes.hstrlen, 2, 2)),
     b"HLEN": _read(hashes.hlen, 1, 1),
     b"HGETALL": _all_fields(_read(hashes.hgetall, 1, 1)),
     b"HKEYS": _all_fields(_read(hashes.hkeys, 1, 1)),
     b"HVALS": _all_fields(_read(hashes.hvals, 1, 1)),
     b"HSCAN": _all_fields(_read(hashes.hscan, 2, ANY_NUMBER)),
     b"HRANDFIELD": _random_fields(_read(hashes.hrandfield, 1, ANY_NUMBER)),
-    b"HSET": _named_fields(_atomic(hashes.hset, 3, ANY_NUMBER, _more_fields())),
-    b"HMSET": _named_fields(_atomic(hashes.hmset, 3, ANY_NUMBER, _more_fields())),
-    b"HSETNX": _atomic(hashes.hsetnx, 3, 3, _more_fields()),
+    b"HSET": _named_fields(_atomic(hashes.hset, 3, ANY_NUMBER, _more_fields()), _FIRST_OF_PAIRS),
+    b"HMSET": _named_fields(_atomic(hashes.hmset, 3, ANY_NUMBER, _more_fields()), _FIRST_OF_PAIRS),
+    b"HSETNX": _named_fields(_atomic(hashes.hsetnx, 3, 3, _more_fields()), _SECOND_ARG),
     b"HDEL": _named_fields(_atomic(hashes.hdel, 2, ANY_NUMBER)),
-    b"HINCRBY": _atomic(hashes.hincrby, 3, 3, _more_fields(_MAX_INTEGER_BYTES)),
-    b"HINCRBYFLOAT": _atomic(hashes.hincrbyfloat, 3, 3, _more_fields(MAX_FLOAT_BYTES)),
+    b"HINCRBY": _named_fields(_atomic(hashes.hincrby, 3, 3, _more_fields(_MAX_INTEGER_BYTES)), _SECOND_ARG),
+    b"HINCRBYFLOAT": _named_fields(_atomic(hashes.hincrbyfloat, 3, 3, _more_fields(MAX_FLOAT_BYTES)), _SECOND_ARG),
     # Sets
-    b"SISMEMBER": _read(sets.sismember, 2, 2),
+    b"SISMEMBER": _named_fields(_read(sets.sismember, 2, 2)),
     b"SMISMEMBER": _named_fields(_read(sets.smismember, 2, ANY_NUMBER)),
     b"SCARD": _read(sets.scard, 1, 1),
     b"SMEMBERS": _all_fields(_read(sets.smembers, 1, 1)),
@@ -311,7 +311,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SADD": _named_fields(_atomic(sets.sadd, 2, ANY_NUMBER, _more_fields())),
     b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
     b"SPOP": _random_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
-    b"SMOVE": _atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS),
+    b"SMOVE": _searches(_atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS), count=2),
     b"SUNION": _combine(sets.union),
     b"SINTER": _combine(sets.intersection),
     b"SDIFF": _combine(sets.difference),
@@ -322,19 +322,19 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SDIFFSTORE": _combine_and_store(sets.difference),
     # Sorted sets
     b"ZCARD": _read(sorted_sets.zcard, 1, 1),
-    b"ZCOUNT": _read(sorted_sets.zcount, 3, 3),
-    b"ZSCORE": _read(sorted_sets.zscore, 2, 2),
+    b"ZCOUNT": _searches(_read(sorted_sets.zcount, 3, 3), count=1),
+    b"ZSCORE": _named_fields(_read(sorted_sets.zscore, 2, 2)),
     b"ZMSCORE": _named_fields(_read(sorted_sets.zmscore, 2, ANY_NUMBER)),
-    b"ZRANK": _read(sorted_sets.zrank, 2, 3),
-    b"ZREVRANK": _read(partial(sorted_sets.zrank, is_descending=True), 2, 3),
+    b"ZRANK": _searches(_read(sorted_sets.zrank, 2, 3), count=3),
+    b"ZREVRANK": _searches(_read(partial(sorted_sets.zrank, is_descending=True), 2, 3), count=3),
     b"ZRANGE": _range(RangeSyntax()),
     b"ZREVRANGE": _range(RangeSyntax(By.RANK, is_descending=True)),
     b"ZRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=False)),
     b"ZREVRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=True)),
     b"ZSCAN": _all_fields(_read(sorted_sets.zscan, 2, ANY_NUMBER)),
-    b"ZADD": _named_fields(_atomic(sorted_sets.zadd, 3, ANY_NUMBER, _more_scores)),
-    b"ZINCRBY": _atomic(sorted_sets.zincrby, 3, 3, _more_scores),
+    b"ZADD": _named_fields(_atomic(sorted_sets.zadd, 3, ANY_NUMBER, _more_scores), _SCORED_MEMBERS),
+    b"ZINCRBY": _named_fields(_atomic(sorted_sets.zincrby, 3, 3, _more_scores), _THIRD_ARG),
     b"ZREM": _named_fields(_atomic(sorted_sets.zrem, 2, ANY_NUMBER)),
-    b"ZREMRANGEBYSCORE": _atomic(sorted_sets.zremrangebyscore, 3, 3),
-    b"ZREMRANGEBYRANK": _atomic(sorted_sets.zremrangebyrank, 3, 3),
+    b"ZREMRANGEBYSCORE": _searches(_atomic(sorted_sets.zremrangebyscore, 3, 3), count=1),
+    b"ZREMRANGEBYRANK": _searches(_atomic(sorted_sets.zremrangebyrank, 3, 3), count=1),
 }

@@ -7,21 +7,26 @@ from typing import NamedTuple
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.resp.parser import MAX_ARGS
 from gossip.frontends.redis.resp.replies import Reply
+from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.effect import NONE, Effect
-from gossip.keyspace.keyspace import MAX_SHORT_WRITES
+from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
+from gossip.net.blocking import may_block
+from gossip.store.entries.work import MAX_SHORT_WORK, Work, is_slow_work
 
 Args = Sequence[bytes]
 """A command's arguments, without its name."""
 Sizes = Callable[[Args, Callable[[bytes], int]], Iterable[tuple[bytes, int]]]
 """Returns (key, most bytes of its value) for each value that a command may make larger. It gets the command's
 arguments, and a function that returns the bytes of a key's value before the command."""
-IsSlow = Callable[[Database, Args], bool]
 Estimate = Callable[[Database, Args], int]
 
 ANY_NUMBER = MAX_ARGS
 """The maximum number of arguments for a command that takes any number of them: the parser's own limit."""
 NO_KEYS, FIRST_ARG, ALL_ARGS, EVERY_OTHER_ARG = slice(0), slice(1), slice(None), slice(None, None, 2)
 """Slices that select the keys from a command's arguments."""
+
+READ_WORK, WRITE_WORK = MAX_SHORT_WORK // MAX_SHORT_READS, MAX_SHORT_WORK // MAX_SHORT_WRITES
+"""The work to read a key, and to write one, apart from any search of its value."""
 
 
 class InTransaction(Enum):
@@ -37,14 +42,14 @@ def having(effect: Effect) -> Callable[[Args], Effect]:
     return lambda _: effect
 
 
-def always(_database: Database, _args: Args) -> bool:
-    """The `CommandSpec.is_slow` of a command such as KEYS."""
-    return True
+def unbounded(_args: Args) -> Work:
+    """The `CommandSpec.argument_work` of a command such as KEYS, which is slow whatever its arguments are."""
+    return MAX_SHORT_WORK + 1
 
 
-def more_args_than(limit: int) -> IsSlow:
-    """Returns the `CommandSpec.is_slow` of a command whose work grows with the number of its arguments."""
-    return lambda _, args: len(args) > limit
+def per_argument(work: Work) -> Callable[[Args], Work]:
+    """Returns the `CommandSpec.argument_work` of a command that does this much work for each argument."""
+    return lambda args: work * len(args)
 
 
 def no_sizes(_args: Args, _stored: Callable[[bytes], int]) -> Iterable[tuple[bytes, int]]:
@@ -71,10 +76,29 @@ class CommandSpec(NamedTuple):
     """Tells from the arguments what the command does with its keys."""
     writes: bool = False
     """Whether the command may change a key."""
-    is_slow: IsSlow = more_args_than(MAX_SHORT_WRITES)
-    """Whether the command may take more than about a millisecond, as HGETALL of a large hash does. Reads keys."""
+    argument_work: Callable[[Args], Work] = per_argument(WRITE_WORK)
+    """Estimates the part of the command's work that doesn't depend on stored values."""
+    value_work: Callable[[Database, Args], Work] | None = None
+    """Estimates the command's work on stored collections (`value_work.py`); None if it does none. Reads keys."""
+    fields: slice | None = None
+    """Selects the fields from the arguments of a command that uses no other part of its key's value, as HSET."""
     memory: Estimate | None = None
     """Estimates the bytes that the command builds (`estimates.py`); None if they are always few. Reads keys."""
     in_transaction: InTransaction = InTransaction.QUEUED
     label: str = ""
     """The command's name in lower case, for metrics, logs and error messages."""
+
+    def work_on_values(self, database: Database, args: Args, other_work: Work) -> Work:
+        """Returns the command's `value_work`; 0 if `other_work` is slow already, as reading many keys may block."""
+        return self.value_work(database, args) if self.value_work and not is_slow_work(other_work) else 0
+
+    def run_on(self, database: Database, args: Args) -> Reply:
+        """Calls the handler of a command that `is_on_database`, perhaps on a draft. Raises NeedsThread or WriteRefused.
+
+        A draft's values may be larger than those that were estimated before the job: peers, earlier jobs and the job's
+        own commands change them. So a short job is charged for the values that each command really meets.
+        """
+        assert self.run
+        if self.value_work and isinstance(database.keyspace, DraftKeyspace) and not may_block():
+            database.keyspace.spend(self.value_work(database, args))
+        return self.run(database, *args)

@@ -1,0 +1,40 @@
+"""Estimates the work (`gossip.store.entries.work`) that a command will do on stored collections, before it runs.
+
+The command table names each command's estimate (`CommandSpec.value_work`). An estimate counts no cache hit.
+"""
+
+from gossip.frontends.redis.commands.collection import peek_fields
+from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.estimates import random_count
+from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
+from gossip.frontends.redis.commands.spec import Args
+from gossip.store.entries.work import Work, work_to_decode, work_to_find, work_to_sample
+
+
+def searches(database: Database, args: Args, keys: slice, count: int) -> Work:
+    """Estimates a command such as ZRANK, which goes `count` times through the bytes of each of its keys."""
+    return sum(work_to_find(peek_fields(database, name), count) for name in args[keys])
+
+
+def named_fields(database: Database, args: Args, fields: slice, writes: bool) -> Work:
+    """Estimates a command such as HMGET. A write finds each field twice: to read it, and to replace it."""
+    return work_to_find(peek_fields(database, args[0]), len(args[fields])) * (2 if writes else 1)
+
+
+def all_fields(database: Database, args: Args, keys: slice) -> Work:
+    """Estimates a command such as HGETALL, which decodes the whole collection of each of its keys."""
+    collections = (peek_fields(database, name) for name in args[keys])
+    return sum(work_to_decode(fields, len(fields)) for fields in collections)
+
+
+def random_fields(database: Database, args: Args, writes: bool) -> Work:
+    """Estimates a command such as SRANDMEMBER. A write then finds the chosen fields, to remove them."""
+    fields, count = peek_fields(database, args[0]), random_count(args)
+    count = -count if count < 0 else min(count, len(fields))
+    return work_to_sample(fields, count) + (work_to_find(fields, count) if writes else 0)
+
+
+def members_in_range(database: Database, args: Args, syntax: RangeSyntax) -> Work:
+    """Estimates ZRANGE or a variant, which counts its way to a range, and decodes only that."""
+    members = peek_fields(database, args[0])
+    return work_to_find(members, 1) + work_to_decode(members, syntax.max_count(args[1:], len(members)))

@@ -1,0 +1,40 @@
+"""Work: the one measure by which a command, a transaction, a pipeline's turn or a group is short or slow.
+
+Its unit is one byte of a stored value that is searched once, which takes about a nanosecond. Other steps count as the
+search that takes as long. *Short* work may run on an event loop, on the replicator's thread, and under the keyspace's
+mutex. *Slow* work needs a thread of its own.
+
+Invariant: an estimate reads only a collection's length and header, and so makes no search itself.
+"""
+
+from gossip.store.entries.collection import MAX_SEARCHES, Fields
+
+Work = int
+"""Searches times stored bytes."""
+
+MAX_SHORT_WORK: Work = 4_000_000
+"""A few milliseconds. It covers a change of one field in a collection of the default MAX_VALUE_BYTES."""
+
+_FIELD_WORK: Work = MAX_SHORT_WORK // 1_000
+"""The work to decode one field and to encode it for a reply, however short the field is."""
+
+
+def is_slow_work(work: Work) -> bool:
+    """Whether this much work needs a thread of its own."""
+    return work > MAX_SHORT_WORK
+
+
+def work_to_find(fields: Fields, count: int) -> Work:
+    """Returns the work to find `count` named fields in a collection."""
+    return count * fields.size if count <= MAX_SEARCHES else work_to_decode(fields, len(fields))
+
+
+def work_to_decode(fields: Fields, count: int) -> Work:
+    """Returns the work to decode `count` fields of a collection, taking them to be of average length."""
+    return max(count * _FIELD_WORK, MAX_SEARCHES * fields.size * count // len(fields)) if fields else 0
+
+
+def work_to_sample(fields: Fields, count: int) -> Work:
+    """Returns the work to choose and decode `count` random fields of a collection, perhaps with repetitions."""
+    tries = fields.tries_to_sample(count)
+    return work_to_decode(fields, max(count, len(fields))) if tries is None else tries * _FIELD_WORK
