@@ -34,6 +34,7 @@ from gossip.frontends.redis.resp.replies import (
 )
 from gossip.frontends.redis.script_call import ScriptCall
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
+from gossip.frontends.redis.series import Call, with_excerpts
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
@@ -198,7 +199,7 @@ class TransactionRunner:
         """Runs the commands that use keys on the draft. Yields one step for each command, to run after the commit."""
         budget, reply_bytes = Budget(), 0
         kept_values: set[int] = set()
-        for command, args, database in _with_databases(transaction, self._session.database.on(draft)):
+        for command, args, database in with_excerpts(_with_databases(transaction, self._session.database.on(draft))):
             if command.label in RUNS_SCRIPT:
                 yield self._run_script(command, args, database, budget)
                 continue
@@ -247,7 +248,7 @@ class TransactionRunner:
         return EncodedReply(coalesce(chunks))
 
 
-def _with_databases(transaction: Transaction, database: Database) -> Iterator[tuple[CommandSpec, Args, Database]]:
+def _with_databases(transaction: Transaction, database: Database) -> Iterator[Call]:
     """Yields each command of a transaction that begins on `database`, with the database that is then selected."""
     for command, args in transaction.commands:
         database = _database_after(command, args, database)

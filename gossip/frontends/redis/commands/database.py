@@ -20,6 +20,7 @@ from gossip.frontends.redis.resp.replies import CommandError, Unsupported
 from gossip.keyspace.keyspace import Keyspace
 from gossip.observability.metrics import Metrics
 from gossip.store.entries.entry import Entry
+from gossip.store.entries.excerpt import Excerpt
 from gossip.store.keys.databases import DATABASES, database_prefix, prefix_of_database
 from gossip.store.keys.key_filter import KeyFilter
 from gossip.store.keys.patterns import compile_pattern, literal_prefix
@@ -28,12 +29,14 @@ from gossip.store.keys.patterns import compile_pattern, literal_prefix
 class Database:
     """One of Redis' 16 numbered databases, as one client sees it."""
 
-    def __init__(self, keyspace: Keyspace, metrics: Metrics, number: int = 0) -> None:
+    def __init__(self, keyspace: Keyspace, metrics: Metrics, number: int = 0, excerpt: Excerpt | None = None) -> None:
         self.keyspace = keyspace
         self.metrics = metrics
         self.number = number
         self.prefix = prefix_of_database(number)
         """The prefix of this database's keys in the map, such as `db1:`; empty for database 0."""
+        self.excerpt = excerpt
+        """The excerpt that stands in for the collection of the current command's key (`series.py`), if any."""
 
     def select(self, number: bytes) -> "Database":
         """Returns the database that the argument of SELECT names. Raises CommandError unless that is 0 to 15."""
@@ -44,6 +47,10 @@ class Database:
     def on(self, keyspace: Keyspace) -> "Database":
         """Returns the database with the same number on another keyspace, such as the draft of an atomic command."""
         return self if keyspace is self.keyspace else Database(keyspace, self.metrics, self.number)
+
+    def with_excerpt(self, excerpt: Excerpt) -> "Database":
+        """Returns the same database for one command, which reads and changes `excerpt` in place of its collection."""
+        return Database(self.keyspace, self.metrics, self.number, excerpt)
 
     def key(self, name: bytes) -> bytes:
         """Returns the map's key for a client's key, by adding the database's prefix.

@@ -50,7 +50,7 @@ from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
 Handler = Callable[..., Reply]
 
 _SECOND_ARG, _FIRST_TWO_ARGS, _LATER_ARGS = slice(1, 2), slice(2), slice(1, None)
-_THIRD_ARG, _FIRST_OF_PAIRS = slice(2, 3), slice(1, None, 2)
+_NO_FIELDS, _THIRD_ARG, _FIRST_OF_PAIRS = slice(0), slice(2, 3), slice(1, None, 2)
 _SCORED_MEMBERS = slice(-1, 0, -2)
 """Selects the members of ZADD from the end, because options come before them. It may select options, too."""
 _MAX_INTEGER_BYTES = 20
@@ -96,6 +96,11 @@ def _write(
 def _increment(run: Handler, args: int) -> CommandSpec:
     """Returns the row of a command such as INCR, which takes exactly so many arguments."""
     return _write(run, args, args, _shard)._replace(effect=having(INCREMENT))
+
+
+def _expire(run: Handler) -> CommandSpec:
+    """Returns the row of EXPIRE or a variant, which uses no field of a collection."""
+    return _write(run, 2, ANY_NUMBER)._replace(fields=_NO_FIELDS)
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
@@ -257,10 +262,10 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PTTL": _read(expiry.pttl, 1, 1),
     b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
     b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
-    b"EXPIRE": _write(expiry.expire, 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
-    b"PEXPIRE": _write(partial(expiry.expire, unit=b"PX"), 2, ANY_NUMBER)._replace(effect=_effect_of_expire),
-    b"EXPIREAT": _write(partial(expiry.expire, unit=b"EXAT"), 2, ANY_NUMBER),
-    b"PEXPIREAT": _write(partial(expiry.expire, unit=b"PXAT"), 2, ANY_NUMBER),
+    b"EXPIRE": _expire(expiry.expire)._replace(effect=_effect_of_expire),
+    b"PEXPIRE": _expire(partial(expiry.expire, unit=b"PX"))._replace(effect=_effect_of_expire),
+    b"EXPIREAT": _expire(partial(expiry.expire, unit=b"EXAT")),
+    b"PEXPIREAT": _expire(partial(expiry.expire, unit=b"PXAT")),
     b"PERSIST": _write(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings

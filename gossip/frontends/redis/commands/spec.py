@@ -81,7 +81,8 @@ class CommandSpec(NamedTuple):
     value_work: Callable[[Database, Args], Work] | None = None
     """Estimates the command's work on stored collections (`value_work.py`); None if it does none. Reads keys."""
     fields: slice | None = None
-    """Selects the fields from the arguments of a command that uses no other part of its key's value, as HSET."""
+    """Selects the fields from the arguments of a command that uses no other part of its key's value, as HSET.
+    In a transaction, the command may get an excerpt (`series.py`)."""
     memory: Estimate | None = None
     """Estimates the bytes that the command builds (`estimates.py`); None if they are always few. Reads keys."""
     in_transaction: InTransaction = InTransaction.QUEUED
