@@ -33,7 +33,7 @@ from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 from gossip.atomic.deltas import Entries, find_bases
-from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority
+from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
 from gossip.atomic.messages import NODE_COUNTS, Request, Step, Vote
 from gossip.atomic.participant import Participant, checksums, entry_keys
@@ -318,7 +318,7 @@ class Coordinator:
         Raises AtomicFailed or KeysRefused.
         """
         node = self._node
-        failure: type[AtomicFailed] = KeysBusy
+        failure: type[AtomicFailed] = OutOfTime
         has_retried = False
         while node.now() < self._deadline:
             voters, running = self._voters(), node.peers.running()

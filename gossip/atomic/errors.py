@@ -14,6 +14,19 @@ class KeysBusy(AtomicFailed):
         super().__init__("other commands have kept the key busy for too long; nothing was written, so try again")
 
 
+class OutOfTime(AtomicFailed):
+    """The time to reserve the keys has run out, although no participant has called them busy. Nothing was written.
+
+    Usually the command has run for so long that it has lost its lease, and would have to run again.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the command took too long to get or to keep its keys; nothing was written, so try again, or do less at "
+            "once"
+        )
+
+
 class KeysChanging(AtomicFailed):
     """Other writes have made the command use other undeclared keys in each of its runs. Nothing was written."""
 

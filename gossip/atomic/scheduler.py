@@ -32,7 +32,7 @@ from gossip.atomic.coordinator import (
     Steps,
     healthy_peers,
 )
-from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority
+from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
 from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
@@ -312,7 +312,7 @@ class Scheduler:
                 longest = min(MIN_BACKOFF_SECONDS * 2 ** min(job.refusals, 10), MAX_BACKOFF_SECONDS)
                 job.retry_at = node.now() + share * longest
                 job.failure, job.refusals = KeysBusy, job.refusals + 1
-        elif isinstance(error, (KeysBusy, NoMajority)):
+        elif isinstance(error, (KeysBusy, NoMajority, OutOfTime)):
             for job in group.jobs:
                 job.failure = type(error)
         elif isinstance(error, EntriesRefused):

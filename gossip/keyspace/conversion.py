@@ -27,7 +27,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
-from gossip.atomic.errors import KeysBusy
+from gossip.atomic.errors import KeysBusy, OutOfTime
 from gossip.clock import MonotonicSeconds
 from gossip.keyspace.effect import ATOMIC, READ
 from gossip.keyspace.executor import Client, Executor
@@ -182,7 +182,7 @@ class Converter:
         pending.start()
         try:
             pending.result()
-        except KeysBusy:
+        except (KeysBusy, OutOfTime):
             return False
         return True
 

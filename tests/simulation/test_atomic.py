@@ -10,7 +10,7 @@ import pytest
 from gossip.atomic import messages
 from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.deltas import MIN_BASE_BYTES
-from gossip.atomic.errors import KeysBusy, NoMajority
+from gossip.atomic.errors import KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.turns import Turns
 from gossip.store.draft import Draft
@@ -307,9 +307,9 @@ def test_last_node_goes_on_at_once_with_all():
     assert outcome.result is True
 
 
-def slow_append(seconds, wait="all"):
+def slow_append(seconds, wait="all", nodes=3):
     """Returns a world in which the first node has begun an append that takes this long, and the append's outcome."""
-    world = World(seed=1)
+    world = World(seed=1, nodes=nodes)
     world.run(2)
     world.run_seconds = lambda: seconds
     first = next(iter(world.nodes.values()))
@@ -356,13 +356,20 @@ def test_stuck_command_frees_its_keys_and_then_writes_nothing():
     world, slow = slow_append(40)
     world.run(30)
     fast = fast_append(world)
-    assert (final_tokens(world), fast.is_acked, type(slow.error)) == (b"fast ", True, KeysBusy)
+    assert (final_tokens(world), fast.is_acked, type(slow.error)) == (b"fast ", True, OutOfTime)
 
 
 def test_command_that_outlasts_its_renewals_succeeds_if_nobody_has_taken_its_keys():
     world, slow = slow_append(40)
     world.run(20)
     assert (final_tokens(world), slow.is_acked) == (b"slow ", True)
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_lone_client_whose_command_outlasts_its_lease_is_not_told_of_other_commands(nodes):
+    world, slow = slow_append(70, nodes=nodes)
+    world.run(75)
+    assert str(slow.error).startswith("the command took too long to get or to keep its keys; nothing was written")
 
 
 def tokens_after_a_lost_lease(fault):
@@ -380,7 +387,7 @@ def tokens_after_a_lost_lease(fault):
 
 @pytest.mark.parametrize("fault", ["partition", "pause", "suspended machine"])
 def test_long_command_writes_nothing_after_it_has_lost_its_lease(fault):
-    assert tokens_after_a_lost_lease(fault) == (b"fast ", KeysBusy)
+    assert tokens_after_a_lost_lease(fault) == (b"fast ", OutOfTime)
 
 
 def times_that_went_back(seed):
@@ -530,7 +537,7 @@ def test_simulation_catches_nodes_that_ignore_their_turns(monkeypatch):
 def test_simulation_catches_participants_without_a_floor(monkeypatch):
     monkeypatch.setattr(Reservations, "floor", property(always(0), always(None)), raising=False)
     assert tokens_lost_to_a_late_write(seed=0) > 0
-    assert tokens_after_a_lost_lease("pause")[1] is not KeysBusy
+    assert tokens_after_a_lost_lease("pause")[1] is not OutOfTime
 
 
 def test_simulation_catches_a_release_without_the_time(monkeypatch):

@@ -6,7 +6,7 @@ Command handlers return a `Reply`, a plain Python object, and `encode_for_sendin
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeAlias, cast
 
-from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, TooManyKeys
+from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, OutOfTime, TooManyKeys
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
 from gossip.frontends.redis.resp.bulk_strings import StoredStrings, encode_values
 from gossip.frontends.redis.resp.bulk_strings import bulk_header as bulk_header
@@ -116,6 +116,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     # after TRYAGAIN, so that code is only for a command that has written nothing.
     AtomicFailed: lambda error: AtomicFailure(f"NOREPLICAS {error}"),
     KeysBusy: lambda error: AtomicFailure(f"TRYAGAIN {error}"),
+    OutOfTime: lambda error: AtomicFailure(f"TRYAGAIN {error}"),
     KeysChanging: lambda error: AtomicFailure(f"TRYAGAIN {error}"),
     TooManyKeys: lambda error: Unsupported(str(error)),
     ConditionFailed: lambda _: CommandError("ERR the key's value doesn't meet the command's condition"),
