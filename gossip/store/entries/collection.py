@@ -46,6 +46,10 @@ SPAN_BYTES = 16 * 1024
 MAX_COMPARED_FIELDS = 50_000
 """The most fields that a comparison keeps decoded. It reads the other collection once for each such group."""
 
+_WINDOW_BYTES = 256 * 1024
+"""The most bytes that one call searches or counts. A call holds the GIL, and another client's request needs the GIL
+dozens of times."""
+
 _SKIP_BYTES = 2048
 """The fields in this many bytes are counted at a time, to find a field by its index."""
 
@@ -260,10 +264,16 @@ class Fields:
     def count_between(self, start: int, end: int) -> int:
         """Returns the number of fields between two offsets. Reads at most half of the collection."""
         if 2 * (end - start) <= self.size:
-            return self.encoded.count(_FIELD, start, end)
-        count = len(self) - self.encoded.count(_FIELD, FIRST_OFFSET, start) - self.encoded.count(_FIELD, end)
+            return self._count(start, end)
+        count = len(self) - self._count(FIRST_OFFSET, start) - self._count(end, len(self.encoded))
         if count <= 0:
             raise DamagedCollection
+        return count
+
+    def _count(self, start: int, end: int) -> int:
+        count = 0
+        for window in range(start, end, _WINDOW_BYTES):
+            count += self.encoded.count(_FIELD, window, min(window + _WINDOW_BYTES, end))
         return count
 
     def skip(self, offset: int, count: int) -> int:
@@ -351,10 +361,11 @@ class Fields:
     def _locate(self, field: bytes) -> tuple[int, int, int] | None:
         """Returns the offsets (field's start, value's start, value's end); None if the field is missing."""
         marked = _FIELD + _escape(field) + _VALUE
-        start = self.encoded.find(marked, FIRST_OFFSET)
-        if start < 0:
-            return None
-        return start, start + len(marked), self._end_of_field(start)
+        for window in range(FIRST_OFFSET, len(self.encoded), _WINDOW_BYTES):
+            start = self.encoded.find(marked, window, window + _WINDOW_BYTES + len(marked))
+            if start >= 0:
+                return start, start + len(marked), self._end_of_field(start)
+        return None
 
 
 class LongString:

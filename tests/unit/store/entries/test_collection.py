@@ -36,6 +36,15 @@ def test_format_is_stable():
     assert VOLATILE_LRU.make_attributes(0, SET) == b"\x02\0\x1bapplication/x-gossipcar-set\x06\0\0"
 
 
+@pytest.mark.parametrize("window_bytes", [1, 3, 7])
+def test_field_is_found_and_counted_across_the_windows_of_a_search(window_bytes, monkeypatch):
+    monkeypatch.setattr("gossip.store.entries.collection._WINDOW_BYTES", window_bytes)
+    names = [b"x" * length for length in range(9)]
+    fields = Fields.of({name: b"%d" % len(name) for name in names})
+    assert fields.get_many([*names, b"y"]) == [b"0", b"1", b"2", b"3", b"4", b"5", b"6", b"7", b"8", None]
+    assert [fields.count_between(9, fields.offset_of(name)) for name in names] == [0, 1, 2, 3, 4, 5, 6, 7, 8]
+
+
 def test_collection_is_evictable_only_with_a_ttl_and_always_flushable():
     permanent, expiring = (VOLATILE_LRU.make_attributes(expiry, HASH) for expiry in (0, 10**15))
     assert flags_of(permanent) is None
