@@ -1,7 +1,9 @@
 """Measures how long batch jobs and expensive requests delay other clients.
 
 The first table has the longest latencies beside each batch job, on three nodes with 200,000 keys. These are wall times,
-so they need an idle machine. The second has each HTTP endpoint and memcached command, in a map with a million keys.
+so they need an idle machine. The second has the same for transactions on large collections. *Skips* are the atomic
+commands that went on without a pod's vote. The third has each HTTP endpoint and memcached command, in a map with a
+million keys.
 
 Each request is sent in its most expensive form, one at a time. Meanwhile, two probing clients loop: one reads a key,
 and one writes a key. The table shows the node's CPU time for the request, and the longest latency of each probe. A
@@ -9,16 +11,20 @@ latency counts only as far as the node used CPU during it, so the figures hold f
 """
 
 import json
+import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
+
+import requests
 
 from bench.common import argument_parser, print_cells
 from bench.measurement import cpu_seconds
@@ -29,11 +35,12 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message
-from tests.support.batch_jobs import JOBS, MIN_KEYS, beside
+from tests.support.batch_jobs import JOBS, MIN_KEYS, BatchJob, Pods, beside
 from tests.support.hostile.attack import status_of
 from tests.support.hostile.messages import now, sender
 from tests.support.hostile.ports import post
 from tests.support.nodes import RunningNode
+from tests.support.resp import connected
 
 MAX_DELAY_MS = 50.0
 """A row is marked SLOW if a probe waited longer than this many milliseconds."""
@@ -336,17 +343,68 @@ def cases(node: RunningNode, count: int) -> Iterator[tuple[int, Case, int, tuple
         yield from ((node.memcached_port, case, node.memcached_port, MEMCACHED_PROBES) for case in group)
 
 
-def measure_jobs(names: list[str], keys: int, runs: int) -> None:
-    print("| job | GET | acked SET | INCR | /healthz | unacked | |\n| --- |" + " ---: |" * 5 + " --- |", flush=True)
-    for name in names:
+Command = Sequence[bytes | str | int]
+
+
+def member(number: int) -> str:
+    """Returns a UUID that is the same in each run."""
+    return str(uuid.uuid5(uuid.NAMESPACE_OID, str(number)))
+
+
+def transaction(members: int, count: int, command: Callable[[int], Command]) -> BatchJob:
+    """Returns the job of one transaction on the sorted set `k`, which has `members` before. `command` returns each of
+    its `count` commands by number."""
+
+    def steps(pods: Pods) -> Iterator[None]:
+        with connected(pods.first.redis_port, 600) as client:
+            if members:
+                assert client.ask("ZADD", "k", *scored(range(members))) == members
+            commands = [("MULTI",), *map(command, range(count)), ("EXEC",)]
+            time.sleep(2)  # the pods hash the new value in the background
+            yield
+            replies = client.pipeline(commands)[-1]
+            assert isinstance(replies, list), replies
+            assert not [reply for reply in replies if isinstance(reply, str) and reply.startswith("-")]
+            time.sleep(0.1)  # a transaction may be shorter than the pause between two probes
+
+    return BatchJob(steps, flags=["--max-value-bytes=8Mi"] if members > 20_000 else [])
+
+
+def scored(numbers: Iterable[int], score: int = 0) -> list[str | int]:
+    """Returns the arguments of ZADD for these members. Each one's score is its number plus `score`."""
+    return [part for number in numbers for part in (number + score, member(number))]
+
+
+TRANSACTIONS = {
+    "100 ZADD of 8 in 20,000 members": transaction(
+        20_000, 100, lambda turn: ("ZADD", "k", *scored(range(19_000 + 8 * turn, 19_008 + 8 * turn), score=1))
+    ),
+    "100 ZREVRANK in 100,000 members": transaction(100_000, 100, lambda turn: ("ZREVRANK", "k", member(70_000 + turn))),
+    "100 ZMSCORE of 16 in 100,000 members": transaction(
+        100_000, 100, lambda turn: ("ZMSCORE", "k", *(member(-1 - 16 * turn - index) for index in range(16)))
+    ),
+    "20,000 ZADD into an empty key": transaction(0, 20_000, lambda turn: ("ZADD", "k", *scored([turn]))),
+}
+
+
+def skips(pods: Pods) -> int:
+    """Returns how many atomic commands of all pods have gone on without a pod's vote."""
+    texts = (requests.get(f"http://127.0.0.1:{node.peer_port}/metrics", timeout=60).text for node in pods.nodes)
+    return sum(int(re.findall(r"^gossipcar_atomic_peer_skips_total (\d+)", text, re.MULTILINE)[0]) for text in texts)
+
+
+def measure_jobs(title: str, jobs: Mapping[str, BatchJob], keys: int, runs: int) -> None:
+    print_cells(title, "GET", "acked SET", "INCR", "/healthz", "unacked", "skips", "")
+    print_cells("---", *["---:"] * 6, "---")
+    for name, job in jobs.items():
         rows = []
         for _ in range(runs):
-            with TemporaryDirectory() as folder, beside(name, Path(folder), keys) as (_, longest, unacked):
-                rows.append([*longest.values(), unacked])
-        *latencies, counts = zip(*rows, strict=True)
-        delays = [1000 * median(column) for column in latencies]
+            with TemporaryDirectory() as folder, beside(job, Path(folder), keys) as (pods, longest, unacked):
+                rows.append([*longest.values(), unacked, skips(pods)])
+        *latencies, unacked_counts, skip_counts = zip(*rows, strict=True)
+        delays, counts = [1000 * median(column) for column in latencies], (sum(unacked_counts), sum(skip_counts))
         slow = "" if max(delays) <= MAX_JOB_DELAY_MS and not any(counts) else "SLOW"
-        print_cells(name, *(f"{delay:,.0f} ms" for delay in delays), sum(counts), slow)
+        print_cells(name, *(f"{delay:,.0f} ms" for delay in delays), *counts, slow)
     print()
 
 
@@ -354,13 +412,14 @@ def main(arguments: list[str]) -> None:
     parser = argument_parser("delays", __doc__)
     parser.add_argument("--keys", type=int, help="default 200,000 for jobs, and 1,000,000 for requests")
     parser.add_argument("--runs", type=int, default=1, help="default 1")
-    parser.add_argument("--only", choices=["jobs", "requests"], help="print only this table")
+    parser.add_argument("--only", choices=["jobs", "transactions", "requests"], help="print only this table")
     parser.add_argument("prefixes", nargs="*", help="measure only rows that begin with one of these prefixes")
     options = parser.parse_args(arguments)
-    jobs = [name for name in JOBS if name.startswith(tuple(options.prefixes) or "")]
-    if jobs and options.only != "requests":
-        measure_jobs(jobs, max(options.keys or 200_000, MIN_KEYS), options.runs)
-    if options.only == "jobs":
+    for table, title, jobs in ("jobs", "job", JOBS), ("transactions", "transaction", TRANSACTIONS):
+        chosen = {name: job for name, job in jobs.items() if name.startswith(tuple(options.prefixes) or "")}
+        if chosen and options.only in (None, table):
+            measure_jobs(title, chosen, max(options.keys or 200_000, MIN_KEYS), options.runs)
+    if options.only not in (None, "requests"):
         return
     options.keys = options.keys or 1_000_000
     with RunningNode("--max-store-bytes=2Gi", "--memcached-port=0") as node:

@@ -177,6 +177,7 @@ class BatchJob(NamedTuple):
     """MAX_STORE_BYTES, divided by the number of keys."""
     has_short_tombstones: bool = False
     has_secret: bool = True
+    flags: Sequence[str] = ()
 
 
 JOBS = {
@@ -197,10 +198,11 @@ JOBS = {
 
 
 @contextmanager
-def beside(name: str, folder: Path, keys: int, **options) -> Iterator[tuple[Pods, dict[str, float], int]]:
+def beside(job: str | BatchJob, folder: Path, keys: int, **options) -> Iterator[tuple[Pods, dict[str, float], int]]:
     """Runs a job, while clients of the first two pods repeat small requests. Yields the pods, the longest latency of
     each kind of request in seconds, and the number of unacked writes."""
-    job, longest, is_over = JOBS[name], dict.fromkeys(("GET", "SET", "INCR", "/healthz"), 0.0), threading.Event()
+    job = JOBS[job] if isinstance(job, str) else job
+    longest, is_over = dict.fromkeys(("GET", "SET", "INCR", "/healthz"), 0.0), threading.Event()
 
     def repeat(node: RunningNode, kind: str) -> None:
         words = kind, f"{kind}:{node.peer_port}", *["1"] * (kind == "SET")
@@ -218,7 +220,7 @@ def beside(name: str, folder: Path, keys: int, **options) -> Iterator[tuple[Pods
     def unacked() -> int:
         return sum(int(node.stats()["nUnackedWrites"]) for node in pods.nodes)
 
-    flags = [f"--max-store-bytes={keys * job.bytes_per_key}"]
+    flags = [f"--max-store-bytes={keys * job.bytes_per_key}", *job.flags]
     if job.has_short_tombstones:
         flags.append(f"--tombstone-ttl={15 + keys // 4000}")  # longer than the delete takes
     if job.has_secret:
