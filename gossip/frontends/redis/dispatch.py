@@ -50,9 +50,12 @@ class CommandRunner:
         if is_slow or self._memory.total > self._memory.tight_bytes:
             executor.replica_for(effect, is_slow)
             self.acquire_memory(command, args, is_slow)
-        names = args[command.keys]
-        if not command.is_on_database or executor.is_direct(effect, len(names)):
+        if not command.is_on_database:
             return self.call(command, args)
+        names = args[command.keys]
+        if executor.is_direct(effect, len(names)):
+            assert command.run
+            return command.run(database, *args)
         return executor.run(partial(self._call_on, command, args), database.keys(names), effect, is_slow)
 
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:

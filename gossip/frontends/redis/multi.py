@@ -159,9 +159,8 @@ class TransactionRunner:
     # Running a transaction
 
     def _plan(self, transaction: Transaction) -> Plan:
-        self._executor.replica_for(
-            transaction.effect, is_slow_work(transaction.argument_work)
-        )  # planning reads the keys
+        # Planning reads the keys.
+        self._executor.replica_for(transaction.effect, is_slow_work(transaction.argument_work))
         try:
             return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
@@ -183,7 +182,8 @@ class TransactionRunner:
             else:  # each estimate allows for the whole collection, which its different fields don't exceed together
                 key = database.key(args[0])
                 by_key[key] = max(by_key.get(key, 0), estimate)
-        self._runner.acquire_bytes(size + sum(by_key.values()), plan.is_slow)
+        excerpt_bytes = transaction.size if by_key else 0  # excerpts keep the named fields decoded
+        self._runner.acquire_bytes(size + sum(by_key.values()) + excerpt_bytes, plan.is_slow)
 
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
