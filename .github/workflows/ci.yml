@@ -24,21 +24,23 @@ jobs:
     runs-on: ubuntu-24.04
     # The system that .ci/install is made for. Network namespaces need privileges, and the tests' own Docker engine
     # needs a /tmp that is no overlay.
-    container:
+    container: &debian
       image: mambaorg/micromamba:debian12 # zizmor: ignore[unpinned-images]
       options: --privileged --init --user root
       volumes: [/tmp]
     timeout-minutes: 90
     permissions:
       contents: read
-    strategy:
+    strategy: &each-stage
       fail-fast: false
       matrix:
         stage: [lint, cpu, waiting, simulation, alone, quick]
     steps:
       # Without git, the checkout has no history. The tests of rolling upgrades need the code of earlier releases.
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git && git config --system safe.directory '*'
-      - uses: actions/checkout@8e8c483db84b4bee98b60c0593521ed34d9990e8 # v6.0.1
+      - &install-git
+        run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git && git config --system safe.directory '*'
+      - &check-out-history
+        uses: actions/checkout@8e8c483db84b4bee98b60c0593521ed34d9990e8 # v6.0.1
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -46,6 +48,23 @@ jobs:
         env:
           STAGE: ${{ matrix.stage }}
           FORM: ${{ (github.event_name == 'schedule' || startsWith(github.ref, 'refs/tags/v')) && '--release' || '' }}
+
+  # Shows what the next .ci/pin would break. No other job takes unpinned packages, and none waits for this one.
+  newest:
+    name: ${{ matrix.stage }} with the newest packages
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-24.04
+    container: *debian
+    timeout-minutes: 90
+    permissions:
+      contents: read
+    strategy: *each-stage
+    steps:
+      - *install-git
+      - *check-out-history
+      - run: .ci/run --release --newest "$STAGE"
+        env:
+          STAGE: ${{ matrix.stage }}
 
   image:
     name: image on ${{ matrix.machine }}

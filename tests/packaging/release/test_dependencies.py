@@ -8,6 +8,7 @@ import sys
 from cyclonedx.schema import SchemaVersion
 from cyclonedx.validation.json import JsonStrictValidator
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from tests.packaging.release.checkout import VERSION
 from tests.support.nodes import ROOT
@@ -29,13 +30,15 @@ def test_image_has_only_dnspython_and_lupa_in_tested_versions_with_their_hashes(
     assert "--require-hashes" in (ROOT / "Dockerfile").read_text()
 
 
-def test_each_package_for_development_is_pinned_to_a_version_that_it_allows() -> None:
+def test_each_package_for_development_and_builds_is_pinned_to_a_version_that_it_allows() -> None:
     pins = [*map(Requirement, read_requirements(".ci/constraints.txt"))]
     versions = {pin.name: str(pin.specifier)[2:] for pin in pins if not pin.marker or pin.marker.evaluate()}
-    for line in (*read_requirements("requirements.txt"), *read_requirements("requirements-dev.txt")):
+    builds = (ROOT / ".ci/package").read_text() + (ROOT / "pyproject.toml").read_text()
+    build, flit = re.findall(r'(?:build|flit_core)>=[^"]+', builds)
+    for line in (*read_requirements("requirements.txt"), *read_requirements("requirements-dev.txt"), build, flit):
         wanted = Requirement(line.partition(" #")[0])
         if not wanted.marker or wanted.marker.evaluate():
-            assert versions.get(wanted.name, "0") in wanted.specifier, f"run .ci/pin for {wanted}"
+            assert versions.get(canonicalize_name(wanted.name), "0") in wanted.specifier, f"run .ci/pin for {wanted}"
 
 
 def test_ci_tests_with_the_python_of_the_image() -> None:

@@ -38,7 +38,7 @@ def test_script_passes_shellcheck_and_is_executable(script: Path) -> None:
     assert os.access(script, os.X_OK)
 
 
-@pytest.mark.parametrize("command", [step["run"] for step in STEPS if "run" in step][1:])
+@pytest.mark.parametrize("command", [step["run"] for step in STEPS if "run" in step and step != STEPS[0]])
 def test_step_runs_a_script_of_the_project(command: str) -> None:
     """Only the first step doesn't: it installs git for the checkout."""
     lint("shellcheck", "--shell=bash", "-", text=command)
@@ -52,9 +52,15 @@ def test_each_stage_but_kubernetes_has_a_job() -> None:
     assert (refusal.returncode, refusal.stderr) == (2, f"no stage 'all'; choose from: {' '.join(stages)} kubernetes\n")
 
 
-def test_release_needs_a_tag_and_all_other_jobs() -> None:
+def test_release_needs_a_tag_and_all_other_jobs_with_pinned_packages() -> None:
     assert JOBS["release"]["if"] == "startsWith(github.ref, 'refs/tags/v')"
-    assert JOBS["release"]["needs"] == [job for job in JOBS if job != "release"]
+    assert JOBS["release"]["needs"] == [job for job in JOBS if job not in ("release", "newest")]
+
+
+def test_only_a_scheduled_job_takes_the_newest_packages() -> None:
+    unpinned = [name for name, job in JOBS.items() if "--newest" in str(job)]
+    assert unpinned == ["newest"]
+    assert JOBS["newest"]["if"] == "github.event_name == 'schedule'"
 
 
 def test_only_the_release_may_write_and_no_job_uses_secrets() -> None:
