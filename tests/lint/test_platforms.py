@@ -1,5 +1,6 @@
 """The code uses no name that Windows or macOS lack, except where it first checks that the name exists."""
 
+import os
 import re
 import subprocess
 import sys
@@ -18,10 +19,10 @@ GUARDED = {
 }
 
 
-@pytest.mark.release  # each platform takes a whole run of mypy
 @pytest.mark.parametrize("platform", ["win32", "darwin"])
-def test_node_commands_and_quick_tests_use_only_names_that_the_platform_has(platform: str, tmp_path) -> None:
-    mypy = [sys.executable, "-m", "mypy", f"--platform={platform}", f"--cache-dir={tmp_path}"]
+def test_node_commands_and_quick_tests_use_only_names_that_the_platform_has(platform: str) -> None:
+    # The names in question are the standard library's. Other packages and a cache would take 40 % of the time.
+    mypy = [sys.executable, "-m", "mypy", f"--platform={platform}", "--no-site-packages", f"--cache-dir={os.devnull}"]
     paths = "gossipcar.py", "gossip", "tests/conftest.py", "tests/smoke", "tests/unit"
     report = subprocess.run([*mypy, *paths], cwd=ROOT, capture_output=True, text=True, check=False).stdout
     lacking = re.findall(r'^(\S+):\d+: error: (?:Module(?: "\w+")?|"socket") has no attribute "(\w+)"', report, re.M)
