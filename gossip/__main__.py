@@ -4,6 +4,7 @@
 It starts as `gossipcar` after an installation, as `python -m gossip`, or as `python gossipcar.py` without one.
 """
 
+import gc
 import os
 import signal
 import sys
@@ -25,8 +26,13 @@ def main() -> int:
     # would swallow the SystemExit from `sys.exit`.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: os._exit(0))
+    # Nearly all objects that imports create live as long as the process, so the garbage collector would scan them in
+    # vain: during the imports, and in each later full collection.
+    gc.disable()
     from gossip.cli.run_node import main as run_node
 
+    gc.freeze()
+    gc.enable()
     return run_node()
 
 
