@@ -13,7 +13,7 @@ pytestmark = pytest.mark.cpu
 
 
 @pytest.mark.parametrize("is_transaction", [True, False], ids=["transaction", "pipeline that does not wait"])
-def test_new_counter_with_a_ttl_is_never_read_as_zero(is_transaction):
+def test_new_counter_with_a_ttl_is_never_read_as_zero(is_transaction, is_full_run):
     flags = ["--redis-port=0", f"--redis-wait={'all' if is_transaction else 0}"]
     with (
         cluster([flags] * 2) as (here, there),
@@ -21,7 +21,7 @@ def test_new_counter_with_a_ttl_is_never_read_as_zero(is_transaction):
         connected(there.redis_port) as reader,
         ThreadPoolExecutor(1) as pool,
     ):
-        for turn in range(40):
+        for turn in range(40 if is_full_run else 10):
             keys = [f"{turn}:{number}" for number in range(100)]
             commands = [command for key in keys for command in (("INCRBY", key, 5), ("EXPIRE", key, 600))]
             writing = pool.submit(writer.pipeline, [("MULTI",), *commands, ("EXEC",)] if is_transaction else commands)
@@ -31,21 +31,23 @@ def test_new_counter_with_a_ttl_is_never_read_as_zero(is_transaction):
             assert seen <= {None, b"5"}
 
 
-def test_rollout_of_a_map_that_counters_fill_by_over_half_keeps_the_sessions():
+def test_rollout_of_a_map_that_counters_fill_by_over_half_keeps_the_sessions(is_full_run):
+    kibibytes, counters, session_count = (1024, 3000, 300) if is_full_run else (256, 750, 75)
+
     def increment_all(port):
         with connected(port) as client:
-            return client.pipeline([("INCR", f"counter:{number}") for number in range(3000)])
+            return client.pipeline([("INCR", f"counter:{number}") for number in range(counters)])
 
-    with running_pods("--max-store-bytes=1Mi", has_spare_port=True) as pods:
+    with running_pods(f"--max-store-bytes={kibibytes}Ki", has_spare_port=True) as pods:
         for port in pods.redis_ports():
             increment_all(port)
-        sessions = [f"session:{number}" for number in range(300)]
+        sessions = [f"session:{number}" for number in range(session_count)]
         with connected(pods.redis_ports()[0]) as client:
             client.pipeline([("SETEX", key, 3600, "x" * 100) for key in sessions])
         assert 0.55 < float(pods.started[0].stats()["fill"]) < 0.6
         for index in range(3):
             pods.replace(index)
-            assert increment_all(pods.redis_ports()[index]) == [4 + index] * 3000
+            assert increment_all(pods.redis_ports()[index]) == [4 + index] * counters
             wait_until(lambda: float(pods.started[-1].stats()["fill"]) < 0.7, what="a fold")
         with connected(pods.redis_ports()[0]) as client:
-            assert client.ask("EXISTS", *sessions) == 300
+            assert client.ask("EXISTS", *sessions) == session_count
