@@ -5,13 +5,21 @@ import re
 import subprocess
 import sys
 
-from cyclonedx.schema import SchemaVersion
-from cyclonedx.validation.json import JsonStrictValidator
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from tests.packaging.release.checkout import VERSION
 from tests.support.nodes import ROOT
+from tests.support.programs import run
+
+VALIDATE_SBOM = """
+import sys
+from cyclonedx.schema import SchemaVersion
+from cyclonedx.validation.json import JsonStrictValidator
+
+sys.exit(JsonStrictValidator(SchemaVersion.V1_6).validate_str(sys.stdin.read()))
+"""
+"""A program, because the tests' own process doesn't check IRIs (`tests/__init__.py`)."""
 
 
 def read_requirements(name: str) -> list[str]:
@@ -49,7 +57,7 @@ def test_ci_tests_with_the_python_of_the_image() -> None:
 def test_sbom_is_valid_and_lists_what_runs() -> None:
     script = (ROOT / ".ci" / "sbom.py").read_text()
     result = subprocess.run([sys.executable, "-"], cwd=ROOT, input=script, capture_output=True, text=True, check=True)
-    assert JsonStrictValidator(SchemaVersion.V1_6).validate_str(result.stdout) is None
+    run(sys.executable, "-c", VALIDATE_SBOM, given=result.stdout.encode())
     urls = {component["name"]: component["purl"] for component in json.loads(result.stdout)["components"]}
     assert urls["gossipcar"] == f"pkg:generic/gossipcar@{VERSION}"
     assert urls["python"].startswith(f"pkg:generic/python@{'.'.join(map(str, sys.version_info[:3]))}")
