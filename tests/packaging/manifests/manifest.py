@@ -27,6 +27,9 @@ POD_FIELDS = {"metadata.namespace": "shop", "metadata.name": "pod-1", "status.po
 
 Document = dict[str, Any]
 
+# The package would parse a megabyte of definitions again for each document and version.
+kubernetes_validate.utils.schema_contents = cache(kubernetes_validate.utils.schema_contents)
+
 
 class _StrictLoader(yaml.CSafeLoader):
     """Rejects duplicate keys, as Kubernetes does."""
