@@ -35,10 +35,12 @@ def test_wheel_has_the_files_of_the_package_only(packages: Path) -> None:
 
 
 def test_installed_package_has_the_command_and_the_fixture(packages: Path, tmp_path: Path) -> None:
-    subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
+    # Installing pip itself, and compiling all packages, would take longer than the rest of the test.
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv"], check=True)
     python = tmp_path / "venv" / "bin" / "python"
     wheel = packages / f"gossipcar-{VERSION}-py3-none-any.whl"
-    subprocess.run([python, "-m", "pip", "install", "-q", f"{wheel}[dns]", "pytest"], check=True, timeout=300)
+    install = [sys.executable, "-m", "pip", "--python", python, "install", "-q", "--no-compile"]
+    subprocess.run([*install, f"{wheel}[dns]", "pytest"], check=True, timeout=300)
     command = python.with_name("gossipcar")
     assert subprocess.check_output([command, "--version"], text=True) == f"gossipcar {VERSION}\n"
     demo = subprocess.run([command, "demo", "--nodes=2", "--seconds=3"], cwd=tmp_path, capture_output=True, text=True)
