@@ -75,15 +75,17 @@ def have_equal_stores(nodes: Sequence[RunningNode], entries: int) -> Callable[[]
 class BackgroundWrites:
     """A background thread that writes new keys to the nodes, round robin, until the end of the `with` block."""
 
-    def __init__(self, nodes: Sequence[RunningNode], prefix: str = "key") -> None:
+    def __init__(self, nodes: Sequence[RunningNode], prefix: str = "key", pause: float = 0.0) -> None:
+        """`pause` is the number of seconds between two writes. Without it, they keep a core busy."""
         self._nodes = nodes
         self._prefix = prefix
+        self._pause = pause
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.count = 0
 
     def _run(self) -> None:
-        while not self._stop.is_set():
+        while not self._stop.wait(self._pause):
             node = self._nodes[self.count % len(self._nodes)]
             assert node.put(f"{self._prefix}-{self.count}", b"value") == 201
             self.count += 1

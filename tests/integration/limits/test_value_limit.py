@@ -38,7 +38,7 @@ def test_rollouts_raise_and_lower_the_limit_without_a_stale_value(is_full_run):
         written = 0
         for limit, at in itertools.product(("8Mi", "1Mi"), range(3 if is_full_run else 2)):
             staying = [node for node in nodes if node is not nodes[at]]
-            with BackgroundWrites(staying, prefix=f"{limit}-{at}") as writes:
+            with BackgroundWrites(staying, prefix=f"{limit}-{at}", pause=0.0 if is_full_run else 0.05) as writes:
                 nodes[at].process.terminate()
                 nodes[at].process.wait(60)
                 nodes[at].kill()
