@@ -234,7 +234,7 @@ def test_faults_during_long_commands_lose_no_update(seed, wait, faults):
 
 
 @pytest.mark.parametrize("wait", ["all", "majority"])
-@pytest.mark.parametrize("nodes", [1, 2, 3, 8])
+@pytest.mark.parametrize("nodes", [1, 2, 3, pytest.param(8, marks=pytest.mark.release)])
 def test_no_command_fails_without_faults(seed, wait, nodes):
     clients, broken = simulate(seed, wait, lambda world, clients: world.run(5), nodes)
     assert broken == []

@@ -203,7 +203,7 @@ def act_at_random(world: World, rng: random.Random) -> None:
 
 
 def test_nodes_agree_after_any_history(is_full_run: bool) -> None:
-    seeds = range(HISTORIES if is_full_run else 10)
+    seeds = range(HISTORIES if is_full_run else 4)
     for seed in seeds:
         world = run_history(seed)
         world.rounds_until(world.in_sync, limit=60)

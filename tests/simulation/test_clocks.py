@@ -37,8 +37,8 @@ def test_later_write_wins_although_its_clock_is_a_minute_behind(seed: int) -> No
     assert all(node.store.get_stored(b"key") == second for node in world.nodes)
 
 
-def test_entries_from_the_future_are_refused_until_their_time_comes(seed: int) -> None:
-    world = World(20, seed, interval=30.0)
+def test_entries_from_the_future_are_refused_until_their_time_comes(seed: int, is_full_run: bool) -> None:
+    world = World(20 if is_full_run else 5, seed, interval=30.0)
     broken, others = world.nodes[0], world.nodes[1:]
     before = others[0].put(b"shared", b"before")
     world.rounds_until(world.in_sync, limit=10)

@@ -331,4 +331,4 @@ KINDS: dict[str, tuple[Callable[[Generator], Iterator[Step]], int]] = {
     "packets": (Generator.packets, 20),
     "oversized": (Generator.oversized, 15),
 }
-"""Each kind of sequence, and how many of them a default run has."""
+"""Each kind of sequence, and how many of them a run with `--full` has."""

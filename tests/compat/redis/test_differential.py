@@ -15,6 +15,7 @@ key. If two TTL changes race and one has a condition (`NX`, `XX`, `GT`, `LT`), e
 and one of them wins (`_is_conditional_ttl_race`). `tests/integration/atomic` has the races with the default.
 """
 
+import math
 import os
 import random
 from collections.abc import Iterator, Sequence
@@ -72,10 +73,16 @@ def seeds(default_count: int) -> range:
     return range(FIRST_SEED, FIRST_SEED + max(1, round(default_count * SCALE)))
 
 
+def sequence_count(full_count: int, is_full_run: bool) -> int:
+    return full_count if is_full_run else math.ceil(full_count / 3)
+
+
 @pytest.mark.parametrize("kind", KINDS)
-def test_sequences_give_the_replies_and_the_state_of_redis(servers: Servers, reference: Servers, kind: str) -> None:
-    generate, default_count = KINDS[kind]
-    for seed in seeds(default_count):
+def test_sequences_give_the_replies_and_the_state_of_redis(
+    servers: Servers, reference: Servers, kind: str, is_full_run: bool
+) -> None:
+    generate, full_count = KINDS[kind]
+    for seed in seeds(sequence_count(full_count, is_full_run)):
         _compare(seed, [*generate(Generator(seed))], servers, reference)
 
 
@@ -105,7 +112,11 @@ def test_memory_usage_of_a_missing_key(servers: Servers, reference: Servers) -> 
 
 
 def test_default_run_sends_every_data_command() -> None:
-    sequences = [generate(Generator(seed)) for generate, count in KINDS.values() for seed in range(count)]
+    sequences = [
+        generate(Generator(seed))
+        for generate, full_count in KINDS.values()
+        for seed in range(sequence_count(full_count, is_full_run=False))
+    ]
     steps = [step for sequence in (*sequences, Generator(0).every_form([]), _MEMORY_STEPS) for step in sequence]
     assert {*KEY_COMMANDS} - {step.args[0].upper().encode() for step in steps if isinstance(step, Command)} == set()
 

@@ -11,6 +11,7 @@ SERVICES = [f"gossip-{number}.{DOMAIN}" for number in range(6)]
 SEVERAL_SERVICES = {"SERVICE_DNS_NAME": "", "PEERS": ",".join(SERVICES), "CLUSTER_NAME": "large"}
 
 
+@pytest.mark.ordinary_cases("ipv6")  # the other tests use IPv4
 @both_families
 def test_three_nodes_share_all_writes(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1, 2))
@@ -54,6 +55,7 @@ def test_nodes_find_each_other_despite_a_wildcard_in_the_search_list(network: Ne
     wait_for_entries(nodes, {"key": b"value"})
 
 
+@pytest.mark.ordinary_cases("nameserver with a port")
 @pytest.mark.parametrize(
     ("first_line", "search"),
     [("nameserver 127.0.0.1#53", DOMAIN), ("", f"{'long' * 16}.test {DOMAIN}")],

@@ -35,9 +35,10 @@ def test_nodes_that_replicate_late_are_caught():
 
 @pytest.mark.parametrize("cache_prefixes", ["", "cache/"])
 def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
-    """The histories have no cache keys."""
+    """The histories have no cache keys, so the two cases of an ordinary run divide the seeds between them."""
+    seeds = range(540) if is_full_run else range(45, 90) if cache_prefixes else range(45)
     with running_pods(f"--cache-prefixes={cache_prefixes}") as pods:
-        histories = {seed: record(plan(seed), pods.redis_ports) for seed in range(540 if is_full_run else 90)}
+        histories = {seed: record(plan(seed), pods.redis_ports) for seed in seeds}
     assert_all_pass(histories, check)
 
 
