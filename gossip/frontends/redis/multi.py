@@ -8,6 +8,7 @@ Invariants:
 """
 
 import time
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from copy import copy
@@ -34,7 +35,7 @@ from gossip.frontends.redis.resp.replies import (
 )
 from gossip.frontends.redis.script_call import ScriptCall
 from gossip.frontends.redis.scripts.limits import Budget, ScriptStopped
-from gossip.frontends.redis.series import Call, with_excerpts
+from gossip.frontends.redis.series import QueuedCommand, with_excerpts
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
@@ -171,7 +172,9 @@ class TransactionRunner:
     def _acquire_memory(self, transaction: Transaction, plan: Plan) -> None:
         """Acquires memory for a transaction's writes and replies. Blocks, or raises NeedsThread."""
         self._executor.replica_for(plan.effect, plan.is_slow)
-        size, by_key = sum(plan.sizes.values()), dict[bytes, int]()
+        size = sum(plan.sizes.values())
+        by_key: dict[bytes, int] = {}
+        reads: defaultdict[bytes, Counter[bytes]] = defaultdict(Counter)
         for command, args, database in _with_databases(transaction, self._session.database):
             if not command.memory:
                 continue
@@ -179,11 +182,15 @@ class TransactionRunner:
             estimate = command.memory(database, args) + (0 if command.writes else written)
             if command.fields is None:
                 size += estimate
-            else:  # each estimate allows for the whole collection, which its different fields don't exceed together
-                key = database.key(args[0])
-                by_key[key] = max(by_key.get(key, 0), estimate)
+                continue
+            key = database.key(args[0])
+            by_key[key] = max(by_key.get(key, 0), estimate)
+            if estimate and not command.writes:
+                reads[key].update({*args[command.fields]})
+        # An estimate for named fields covers the whole collection, so only a field that is read again needs more.
+        size += sum(estimate * max(reads[key].values(), default=1) for key, estimate in by_key.items())
         excerpt_bytes = transaction.size if by_key else 0  # excerpts keep the named fields decoded
-        self._runner.acquire_bytes(size + sum(by_key.values()) + excerpt_bytes, plan.is_slow)
+        self._runner.acquire_bytes(size + excerpt_bytes, plan.is_slow)
 
     def _run_on(self, transaction: Transaction, plan: Plan, watched: WatchedKeys, keyspace: Keyspace) -> _Step:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
@@ -248,7 +255,7 @@ class TransactionRunner:
         return EncodedReply(coalesce(chunks))
 
 
-def _with_databases(transaction: Transaction, database: Database) -> Iterator[Call]:
+def _with_databases(transaction: Transaction, database: Database) -> Iterator[QueuedCommand]:
     """Yields each command of a transaction that begins on `database`, with the database that is then selected."""
     for command, args in transaction.commands:
         database = _database_after(command, args, database)

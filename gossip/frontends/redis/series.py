@@ -1,4 +1,4 @@
-"""Runs a transaction's commands on large collections in linear time, by giving their handlers excerpts.
+"""Runs the commands of a transaction on a draft in linear time, by giving their handlers excerpts of collections.
 
 A *series* is the commands of a transaction on one key that use only the fields which they name, such as HSET, ZSCORE
 and EXPIRE. Any other command on the key ends the series, and so does a command that may use any key. Commands on other
@@ -24,9 +24,9 @@ from gossip.store.entries.excerpt import Excerpt
 from gossip.store.entries.value_types import STRING
 
 MIN_SAVED_SEARCHES = 4 * MAX_SEARCHES
-"""An excerpt pays for this many searches, because making and storing it takes about four walks over the collection."""
+"""An excerpt is made only if it saves this many searches, because making and storing it takes about four walks."""
 
-Call = tuple[CommandSpec, Args, Database]
+QueuedCommand = tuple[CommandSpec, Args, Database]
 """A command of a transaction, its arguments, and the database that is selected for it."""
 
 
@@ -76,7 +76,7 @@ class _Series:
             store(self._database, self._name, excerpt.value_type, excerpt.whole(), stored_expiry(entry))
 
 
-def with_excerpts(calls: Iterable[Call]) -> Iterator[Call]:
+def with_excerpts(calls: Iterable[QueuedCommand]) -> Iterator[QueuedCommand]:
     """Yields the calls, those of a long series with an excerpt in their database.
 
     The caller must run each command before it takes the next call, and must go on to the end. Raises StoreFull or
@@ -90,7 +90,7 @@ def with_excerpts(calls: Iterable[Call]) -> Iterator[Call]:
             series.leave()
 
 
-def _with_series(calls: Iterable[Call]) -> Iterator[tuple[Call, _Series | None]]:
+def _with_series(calls: Iterable[QueuedCommand]) -> Iterator[tuple[QueuedCommand, _Series | None]]:
     unended: dict[bytes, _Series] = {}
     for call in calls:
         command, args, database = call

@@ -5,6 +5,7 @@ from functools import cache
 
 import pytest
 
+from gossip.frontends.connection.memory import Account
 from gossip.frontends.redis import session
 from gossip.frontends.redis.command_table import COMMANDS
 from gossip.frontends.redis.commands import expiry, keys, many_keys, strings
@@ -183,3 +184,13 @@ def test_script_that_searches_much_leaves_its_group(monkeypatch: pytest.MonkeyPa
 def test_short_command_stays_on_the_event_loop_and_its_estimates_make_no_search(searches: Searches) -> None:
     assert ask(fill(Cluster(1)), transaction([("HGET", "h", "none")])) == [None]
     assert searches.longest == {"loop": 900_390, "mutex": 900_390}
+
+
+@pytest.mark.parametrize(("fields", "megabytes"), [("a b", 1), ("a a a b", 3)])
+def test_transaction_acquires_memory_for_each_copy_of_a_field(fields: str, megabytes: int, monkeypatch) -> None:
+    shares = []
+    with serving() as redis, redis.client() as client:
+        client.ask("HSET", "h", "a", bytes(1_000_000), "b", 1)
+        monkeypatch.setattr(Account, "acquire_share", lambda _, size, is_slow: shares.append(size))
+        client.pipeline(transaction([["HSET", "other", "a", 1], *(["HGET", "h", field] for field in fields.split())]))
+    assert max(shares) // 1_000_000 == megabytes
