@@ -4,7 +4,7 @@ Invariants:
 
 - Shared wait: the writes that were added before a `send` travel in one message, and wait together. Their timeout counts
   from when the oldest of them ran. Later writes are sent while earlier ones still wait.
-- Batches: writes with over `GROUP_KEYS` keys would keep the replicator from all others. So `send` leaves them, and the
+- Batches: writes with over `GROUP_KEYS` keys would delay other clients' replication. So `send` leaves them, and the
   writes that follow them, to `finish_oldest`, which blocks while it sends their keys in batches.
 """
 
@@ -23,14 +23,11 @@ from gossip.sync.push.wait_setting import WaitSetting
 class AckWaits:
     """The writes of one client that wait for acks, oldest first. Only one thread uses it at a time."""
 
-    def __init__(
-        self, record: WriteRecord, wanted: WaitSetting, seconds: float, total_seconds: float = math.inf
-    ) -> None:
-        """`seconds` is the timeout of each message, and `total_seconds` that of all batches of a write together."""
+    def __init__(self, record: WriteRecord, wanted: WaitSetting, seconds: float) -> None:
+        """`seconds` is the timeout of each message, so a large write fails only if the peers stop making progress."""
         self._record = record
         self._wanted = wanted
         self._seconds = seconds
-        self._total_seconds = total_seconds
         self._sent: deque[tuple[PendingWrite, int]] = deque()
         """Each message that waits for acks, with the number of writes in it."""
         self.unsent_writes = 0
@@ -72,11 +69,11 @@ class AckWaits:
         """Blocks until the oldest wait has ended. Returns its acks, and the number of writes that have shared it.
 
         Call `send` first. `delays_commands` says that the client's further commands are paused meanwhile. A timeout
-        then makes the client impatient for the length of another one, so that a hung peer delays them only once.
+        then makes the client impatient for the next `seconds`, so that a hung peer delays these commands only once.
         """
         if not self._sent:
             writes, self.unsent_writes = self.unsent_writes, 0
-            return self._record.replicate(self._wanted, self._seconds, self._total_seconds), writes
+            return self._record.replicate(self._wanted, self._seconds), writes
         message, writes = self._sent.popleft()
         acks = self._record.finish(message)
         if message.wanted != self._wanted:

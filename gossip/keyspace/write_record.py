@@ -112,17 +112,19 @@ class WriteRecord:
             self._note_unacked(write.keys, frozenset(write.acked_by))
         return acks
 
-    def replicate(self, wanted: WaitSetting, seconds: float, total_seconds: float = math.inf) -> Acks:
+    def replicate(self, wanted: WaitSetting, seconds: float) -> Acks:
         """Sends the client's new writes, and blocks until they have the acks that `wanted` asks for.
 
         Each batch of keys has a timeout of `seconds`, so that a large write fails only if the peers stop making
-        progress, or `total_seconds` pass. Returns how many peers have acked, and whether they are enough.
+        progress. Returns how many peers have acked, and whether they are enough.
         """
         keys = self._take_claimed()
-        acks, is_enough = self._send(keys, wanted, seconds, total_seconds)
+        acks, is_enough = self._send(keys, wanted, seconds, math.inf)
         acked_by = _peers_with_all(acks)
-        if len(acked_by) < self._count_peers():
+        lacks_peers = len(acked_by) < self._count_peers()
+        if lacks_peers or not is_enough:
             self._store.outbox.release(keys)  # keys after a failed batch were not sent: push them in the background
+        if lacks_peers:
             self._note_unacked(keys, acked_by)
         return Acks(len(acked_by), is_enough)
 
