@@ -15,7 +15,7 @@ class KeysBusy(AtomicFailed):
 
 
 class OutOfTime(AtomicFailed):
-    """The time to reserve the keys has run out, although no participant has called them busy. Nothing was written.
+    """The time to reserve the keys has run out, although no participant has voted busy. Nothing was written.
 
     Usually the command has run for so long that it has lost its lease, and would have to run again.
     """

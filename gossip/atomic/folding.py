@@ -18,7 +18,7 @@ Invariants:
 - Rare: a counter is folded once it has `MAX_FORMER_SHARDS` shards of former nodes, or earlier if room is short.
 - Usually one node folds: the node with the lowest ID begins a *pass* over the counters when the nodes change, and as
   the map fills. The others look only every `PASS_SECONDS`. Concurrent folds are safe, because they reserve their keys.
-- No node is missed: a node may come and go between two ticks, so its first shard counts as a change of the nodes, too.
+- Brief nodes: a node may join and leave between two ticks, so its first shard counts as a change of the nodes, too.
 - Bounded: a call of `tick` examines and folds a limited number of shards, in batches that run one after the other.
 """
 

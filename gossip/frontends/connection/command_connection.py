@@ -15,9 +15,9 @@ Invariants:
 
 - Non-blocking event loop: each command is first tried without blocking. If it requires a worker thread, that thread
   dispatches the command again.
-- Acks pause no command: the commands behind a write that waits for acks still run, and their replies are held in order.
-- Pending commands: if the executor's outcome is a `Pending`, the client's later commands join the executor's pipeline,
-  or wait until that is answered.
+- Held replies: the commands behind a write that waits for acks still run, until `Replies` is full.
+- Pending commands: if the executor's outcome is a `Pending`, the client's later commands join the executor's
+  `Pipeline`, or wait until that is answered.
 - Shares: a large command acquires memory before it is received (`input_share.py`), and a large reply before it is built
   (`shares.py`). The connection releases both.
 """
@@ -100,7 +100,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
         resume = partial(server.notify, self)
         self._waiting = Waiting(client, states, self._flow, pipeline, replies, share, resume, self.disconnected)
 
-    # Read, run, reply
+    # Read, run, reply. The server then calls `flush`, which sends the queued replies.
 
     def serve_ready(self) -> None:
         if self._states.commands is IDLE:
@@ -112,10 +112,12 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
             self._states.on_commands(Event.WORK)
         elif self._replies.held and self._replies.waits.can_finish:
             self._waiting.release_acked()
-        elif (not self._pipeline.can_answer or self._flow.is_backed_up) and self._flow.receive():
+        elif self._pipeline.can_answer and not self._flow.is_backed_up:
+            pass  # the client was resumed for a pending command, so a read would be in vain
+        elif self._flow.receive():
             self.idle_since = None
         self._run_commands()
-        if (self._input.deadline or self._flow.stall_deadline) and self.is_timed_out:
+        if (self._input.command_deadline or self._flow.stall_deadline) and self.is_timed_out:
             self._on_timeout()
 
     def _run_commands(self) -> None:
@@ -195,7 +197,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
             self._pipeline.on_input_processed()
             return False
         if self._pipeline.unanswered:
-            if not self._follow(request):
+            if not self._join_pipeline(request):
                 self._input.postpone(request)
                 self._waiting.start_pipeline()
         elif not isinstance(request, NoCommand):
@@ -222,7 +224,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
             return
         self._waiting.block(partial(self._run_and_reply, self._dispatch, request))
 
-    def _follow(self, request: Request | NoCommand) -> bool:
+    def _join_pipeline(self, request: Request | NoCommand) -> bool:
         """Dispatches a request behind the pending commands. Returns False if it must wait until they are answered."""
         if isinstance(request, NoCommand) or self._states.commands is SHEDDING or not self._pipeline.has_room:
             return False
@@ -346,7 +348,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
     @property
     def is_timed_out(self) -> bool:
         now = time.monotonic()
-        return not self.lingering and (0 < self._input.deadline <= now or 0 < self._flow.stall_deadline <= now)
+        return not self.lingering and (0 < self._input.command_deadline <= now or 0 < self._flow.stall_deadline <= now)
 
     @property
     def has_work(self) -> bool:
@@ -364,7 +366,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
     # Ending
 
     def _on_timeout(self) -> None:
-        if 0 < self._input.deadline <= time.monotonic():
+        if 0 < self._input.command_deadline <= time.monotonic():
             self._fail(ProtocolError("the command didn't arrive in time; send it faster", 408))
         else:
             self._shedding.on_stall()

@@ -131,7 +131,7 @@ class FlowControl:
     def set_deadlines(self, request_seconds: float) -> None:
         """Starts or clears the timeouts for a partly received command, and for a client that does not read."""
         is_closing = self._states.commands is CLOSING
-        if self._input.parser.is_within_command or self._input.deadline:
+        if self._input.parser.is_within_command or self._input.command_deadline:
             is_paused = is_closing or bool(self._replies.held or self._pipeline.unanswered)
             self._input.set_deadline(request_seconds, is_paused)
         if self._states.input not in HAS_COMMANDS or is_closing or self.may_run() or not self._is_pipelining:

@@ -30,7 +30,7 @@ class Input(Generic[Request]):
         self._account = account
         self._states = states
         self._postponed: Request | NoCommand | None = None
-        self.deadline: MonotonicSeconds = 0.0
+        self.command_deadline: MonotonicSeconds = 0.0
         """When the rest of a partly received command must have arrived; 0 if no such timeout runs."""
         self.started: MonotonicSeconds = 0.0
         """When the first bytes of the latest request were read. For a pipelined command, that is taken to be the last
@@ -70,7 +70,7 @@ class Input(Generic[Request]):
         if request is None:
             self._states.on_input(Event.PARSED)
         elif not isinstance(request, NoCommand):
-            self._next_started, self.deadline = self._read_at, 0.0
+            self._next_started, self.command_deadline = self._read_at, 0.0
         return request
 
     def postpone(self, request: Request | NoCommand) -> None:
@@ -80,7 +80,7 @@ class Input(Generic[Request]):
     def acquire_share(self, size: int, seconds: float) -> None:
         """Blocks until a large command has `size` bytes of memory, and restarts its timeout. Raises Overloaded."""
         self.share.acquire(size, seconds)
-        self.deadline = 0.0
+        self.command_deadline = 0.0
 
     def set_deadline(self, seconds: float, is_paused: bool) -> None:
         """Gives a partly received command `seconds` to arrive, unless its timeout runs already.
@@ -90,9 +90,9 @@ class Input(Generic[Request]):
         """
         is_unparsed = self._states.input in HAS_COMMANDS and not self.share.size
         if not self.parser.is_within_command or is_paused or is_unparsed:
-            self.deadline = 0.0
-        elif not self.deadline:
-            self.deadline = time.monotonic() + seconds
+            self.command_deadline = 0.0
+        elif not self.command_deadline:
+            self.command_deadline = time.monotonic() + seconds
 
     @property
     def private_bytes(self) -> int:

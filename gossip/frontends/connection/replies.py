@@ -180,7 +180,7 @@ class Replies:
         self._release(Acks(0, is_enough=True), len(self.held))
 
     def _release(self, acks: Acks, writes: int) -> None:
-        """Passes on the replies of the oldest `writes` writes, which got `acks`, and all up to the next write's."""
+        """Passes on the replies of the oldest `writes` writes, which got `acks`, and those before the next write."""
         held, unacked_writes = self.held, 0
         while held and (writes or not held[0].is_write):
             chunks, call, status, is_write, size, shared = held.popleft()

@@ -11,7 +11,7 @@ A connection is in one state of each of three groups. It begins in SERVING, EMPT
 | input    | EMPTY     | needs more bytes for its next command.                                                       |
 |          | BUFFERED  | has bytes that may contain a complete command.                                               |
 |          | DRAINING  | has such bytes, and the client has closed its side.                                          |
-|          | ENDED     | has run all commands of a client that has closed its side.                                   |
+|          | ENDED     | has no input left, and the client has closed its side.                                       |
 | thread   | ON_LOOP   | is served by the event loop, so it must not block.                                           |
 |          | ON_WORKER | is served by a worker thread.                                                                |
 

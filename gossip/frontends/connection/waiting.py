@@ -4,8 +4,7 @@ Invariants:
 
 - Parking: a client whose writes wait for acks, or whose commands are pending, stays on the event loop and needs no
   thread. The loop resumes it when the wait ends.
-- Steps: any other wait is a *step*, which is first tried without blocking (`gossip.net.blocking`). A worker thread
-  repeats it before the client's further commands.
+- Steps: any other wait is a *step*, which a worker thread runs before the client's further commands.
 - Writes first: the client's earlier writes are sent before it blocks, so that their wait for acks runs meanwhile.
 """
 

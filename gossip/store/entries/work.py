@@ -1,8 +1,8 @@
 """Work: the one measure by which a command, a transaction, a pipeline's turn or a group is short or slow.
 
-Its unit is one byte of a stored value that is searched once, which takes about a nanosecond. Other steps count as the
-search that takes as long. *Short* work may run on an event loop, on the replicator's thread, and under the keyspace's
-mutex. *Slow* work needs a thread of its own.
+Its unit is one byte of a stored value that is searched once, which takes about a nanosecond. Other steps are converted
+to this unit by their CPU time. *Short* work may run on an event loop, on the replicator's thread, and under the
+keyspace's mutex. *Slow* work needs a thread of its own.
 
 Invariant: an estimate reads only a collection's length and header, and so makes no search itself.
 """
