@@ -180,6 +180,8 @@ class EventStream:
         backoff = iter(PAUSES)
         while not (self.connected or self.closed):
             await self.pause(next(backoff, PAUSES[-1]))
+            if self.closed:
+                return
             try:
                 await self._connect()
             except NotReachable:

@@ -26,6 +26,9 @@ from .results import Event, Message, parse_message
 T = TypeVar("T")
 P = ParamSpec("P")
 
+_CLOSE_SECONDS = 1.0
+"""The longest wait for a mirror's thread. Its callback may need a lock that the caller of `close` holds."""
+
 
 def _method(
     operation: Callable[Concatenate[Operations, P], Coroutine[Any, Any, T]],
@@ -262,8 +265,15 @@ class Mirror(MirroredKeys, Closing):
         self.follower.set(self.follow_in_thread())
 
     def close(self) -> None:
-        """Stops updating this client-side copy of keys. Its current values stay readable."""
+        """Stops updating this client-side copy of keys. Its current values stay readable.
+
+        Waits up to a second for the thread to end, which a running callback or a request to a hung node can delay. The
+        callback itself may call this, too.
+        """
         self._watch.close()
+        thread = self.follower.peek()
+        if isinstance(thread, threading.Thread) and thread is not threading.current_thread():
+            thread.join(_CLOSE_SECONDS)
 
 
 class Kept(Closing):

@@ -37,6 +37,10 @@ class PerProcess(Generic[T]):
                     self._values[owner] = self._create()
         return self._values[owner]
 
+    def peek(self) -> T | None:
+        """Returns the calling process's own instance of the resource, or None if it has none. Creates none."""
+        return self._values.get(self._owner())
+
     def set(self, value: T) -> None:
         """Replaces the calling process's own instance of the resource, such as a connection, by `value`."""
         self._values[self._owner()] = value

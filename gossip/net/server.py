@@ -28,6 +28,7 @@ from gossip.net.polling import taking_turns
 from gossip.net.tls import ServerTls, TlsConnection
 from gossip.observability.metrics import OTHER_METHOD, RequestMetrics
 from gossip.parsing.address import ALL_INTERFACES
+from gossip.threads import JOIN_SECONDS, join
 
 _SWEEP_SECONDS = 0.5
 """Seconds between the event loop's sweeps for connections that have timed out."""
@@ -138,11 +139,15 @@ class Server(socketserver.ThreadingTCPServer):
         self._thread.start()
 
     def stop(self) -> None:
-        """Stops listening, and lets each connection close after its current response."""
+        """Stops listening, and ends the event loop and the idle worker threads.
+
+        Each connection closes after its current response, and its worker thread then ends. Waits only for the event
+        loop, and at most JOIN_SECONDS.
+        """
         self.stopping = True
         self._poller.wake()
-        if self.alive:
-            self._thread.join(_SWEEP_SECONDS)
+        self._idle_threads.close()
+        join(self._thread, JOIN_SECONDS)
         self.server_close()
         with self._lock:
             clients = list(self._connections)
@@ -354,8 +359,9 @@ class _IdleThreads:
     """Worker threads that wait for their next connection. Starting a thread takes longer than most requests."""
 
     def __init__(self) -> None:
-        self._work: queue.SimpleQueue[socket.socket] = queue.SimpleQueue()
+        self._work: queue.SimpleQueue[socket.socket | None] = queue.SimpleQueue()
         self._waiting = 0
+        self._is_closed = False
         self._lock = threading.Lock()
 
     def offer(self, client: socket.socket) -> bool:
@@ -367,10 +373,18 @@ class _IdleThreads:
             self._work.put(client)
             return True
 
+    def close(self) -> None:
+        """Makes the idle worker threads exit, and each other one when it becomes idle."""
+        with self._lock:
+            self._is_closed = True
+            for _ in range(self._waiting):
+                self._work.put(None)
+            self._waiting = 0
+
     def wait(self) -> socket.socket | None:
         """Blocks a worker thread until it is offered a socket. Returns None if the thread should exit instead."""
         with self._lock:
-            if self._waiting >= _MAX_IDLE_THREADS:
+            if self._is_closed or self._waiting >= _MAX_IDLE_THREADS:
                 return None
             self._waiting += 1
         try:

@@ -12,12 +12,14 @@ Invariants:
 
 import logging
 import math
+import queue
 import threading
 import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, wall_micros
 from gossip.sync.peers.silence import SILENCE_SECONDS
+from gossip.threads import JOIN_SECONDS, join
 
 HEARTBEAT_SECONDS = 0.5 * SILENCE_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
@@ -57,14 +59,19 @@ class PauseDetector:
         """The earliest time at which the method `check` again stores the clock readings whose gaps reveal a pause: on
         the monotonic clock (seconds) and on the wall clock (microseconds)."""
         self._stopping = threading.Event()
+        self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
+        """Ends the heartbeat thread's sleep at a stop. Waiting for `_stopping` would take more CPU."""
+        self._thread = threading.Thread(target=self._run, name="pause-detector", daemon=True)
 
     def start(self) -> None:
         """Starts the heartbeat thread."""
-        threading.Thread(target=self._run, name="pause-detector", daemon=True).start()
+        self._thread.start()
 
-    def stop(self) -> None:
-        """Ends the heartbeat thread soon. No further pauses are reported."""
+    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+        """Ends the heartbeat thread, and waits up to `timeout` seconds for it. No further pauses are reported."""
         self._stopping.set()
+        self._wake_ups.put(None)
+        join(self._thread, timeout)
 
     def check(self) -> None:
         """Records a heartbeat, and calls `on_pause` if the process was paused since the last one. Most calls only read
@@ -88,4 +95,7 @@ class PauseDetector:
     def _run(self) -> None:
         while not self._stopping.is_set():
             self.check()
-            time.sleep(HEARTBEAT_SECONDS)  # half the CPU of waiting for `_stopping`
+            try:
+                self._wake_ups.get(timeout=HEARTBEAT_SECONDS)
+            except queue.Empty:
+                pass

@@ -28,6 +28,7 @@ from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
 from gossip.net.polling import MAX_SOCKETS, Waker
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
+from gossip.threads import JOIN_SECONDS, join
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""
@@ -252,12 +253,13 @@ class Streamer:
         """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
         self._waker.wake()
 
-    def stop(self) -> None:
-        """Tells the streaming thread to end all streams, and returns without waiting for the thread."""
+    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+        """Ends all streams and the streaming thread, and waits up to `timeout` seconds for the thread."""
         with self._lock:
             self._stopping = True
             if self._thread:
                 self._waker.wake()
+        join(self._thread, timeout)
 
     def _start_thread(self) -> None:
         self._waker = Waker()

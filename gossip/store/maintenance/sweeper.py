@@ -10,6 +10,7 @@ from gossip.clock import MICROS, MonotonicSeconds
 from gossip.container.allocator import release_free_memory
 from gossip.observability import near_limit
 from gossip.store.store import Store
+from gossip.threads import JOIN_SECONDS, join
 
 log = logging.getLogger("gossipcar.sweeper")
 
@@ -31,9 +32,10 @@ class Sweeper:
         """Starts the sweeper's thread."""
         self._thread.start()
 
-    def stop(self) -> None:
-        """Asks the sweeper's thread to end, without waiting for it."""
+    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+        """Ends the sweeper's thread, and waits up to `timeout` seconds for it."""
         self._stopping.set()
+        join(self._thread, timeout)
 
     @property
     def alive(self) -> bool:

@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from gossip.config.settings import Settings
 from gossip.observability.logs import log_recovery
 from gossip.parsing.address import Address, is_ip
+from gossip.threads import JOIN_SECONDS, join
 
 if TYPE_CHECKING:
     import dns.name
@@ -136,10 +137,11 @@ class Discovery(ABC, Generic[Query]):
         self._is_urgent = is_urgent
         self._thread.start()
 
-    def stop(self) -> None:
-        """Tells the thread that looks up peers to end, without waiting for it."""
+    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+        """Ends the thread that looks up peers, and waits up to `timeout` seconds for it."""
         self._stopping = True
         self._wake.set()
+        join(self._thread, timeout)
 
     def refresh_now(self, timeout: float) -> None:
         """Triggers a DNS refresh of the peer addresses at once, and blocks until a refresh has finished or `timeout`

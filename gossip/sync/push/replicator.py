@@ -27,6 +27,7 @@ from gossip.sync.push.links import Links
 from gossip.sync.push.pusher import Pusher
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message
+from gossip.threads import JOIN_SECONDS, join
 
 MAX_LEAVE_MESSAGES = 100
 """Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
@@ -123,10 +124,11 @@ class Replicator:
         self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline, _LEAVE_SECONDS)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
 
-    def stop(self) -> None:
-        """Ends the replicator thread soon, without waiting for it."""
+    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+        """Ends the replicator thread, and waits up to `timeout` seconds for it."""
         self._is_stopping = True
         self._links.wake()
+        join(self._thread, timeout)
 
     def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
         """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
