@@ -40,10 +40,7 @@ NUMBERS = {b"a": b"1", b"b": b"2", b"n": b"1"}
 ORIGIN = "https://app.example"
 
 empty_and_full = pytest.mark.parametrize("is_full", [False, True], ids=["empty", "full"])
-in_each_cluster = pytest.mark.parametrize(
-    ("nodes", "wait"),
-    [(1, "0"), (3, "all"), *(pytest.param(*setup, marks=pytest.mark.slow) for setup in ((1, "all"), (3, "0")))],
-)
+in_each_cluster = pytest.mark.parametrize(("nodes", "wait"), [(1, "0"), (3, "all"), (1, "all"), (3, "0")])
 
 
 class Path(NamedTuple):
@@ -187,6 +184,7 @@ def test_reference_has_the_replies_of_redis(dialogue: dict[str, object]) -> None
     assert {line: reference["; ".join(lines[:count])][0] for count, line in enumerate(lines, 1)} == dialogue
 
 
+@pytest.mark.slow
 @empty_and_full
 @in_each_cluster
 def test_redis_commands(nodes: int, wait: str, is_full: bool) -> None:
@@ -220,6 +218,7 @@ def test_each_memcached_command_has_a_sample() -> None:
     assert {command.split()[0].encode() for command in MEMCACHED_COMMANDS} == {*MEMCACHED_TABLE}
 
 
+@pytest.mark.slow
 @empty_and_full
 @in_each_cluster
 def test_memcached_commands(nodes: int, wait: str, is_full: bool) -> None:
@@ -290,6 +289,7 @@ def test_each_http_route_has_a_sample() -> None:
     assert {*map(route_of, HTTP_REQUESTS + HTTP_REPORTS)} == {(route.method, route.path) for route in CLIENT_ROUTES}
 
 
+@pytest.mark.slow
 @empty_and_full
 @pytest.mark.parametrize("headers", [(), (("Origin", ORIGIN), ("Accept", "application/json"))], ids=["plain", "page"])
 @in_each_cluster

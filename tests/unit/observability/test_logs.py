@@ -202,11 +202,15 @@ def log_calls() -> Iterator[tuple[str, ast.Call]]:
                 yield f"{path.relative_to(ROOT)}:{node.lineno}", node
 
 
-@pytest.mark.parametrize(("line", "call"), [*log_calls()], ids=lambda value: value if isinstance(value, str) else "")
-def test_message_is_constant_and_the_rest_are_fields(line: str, call: ast.Call) -> None:
-    (message,) = call.args
-    assert isinstance(message, (ast.Constant, ast.Name, ast.Attribute)), "whatever varies is a field: extra={...}"
-    assert {keyword.arg for keyword in call.keywords} <= {"extra", "exc_info"}
+@pytest.mark.slow
+def test_message_is_constant_and_the_rest_are_fields() -> None:
+    calls = [*log_calls()]
+    assert calls
+    for line, call in calls:
+        assert len(call.args) == 1, line
+        is_constant = isinstance(call.args[0], (ast.Constant, ast.Name, ast.Attribute))
+        assert is_constant, f"{line}: whatever varies is a field: extra={{...}}"
+        assert {keyword.arg for keyword in call.keywords} <= {"extra", "exc_info"}, line
 
 
 def test_fault_is_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:

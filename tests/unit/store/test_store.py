@@ -370,6 +370,7 @@ def test_keys_are_listed_before_and_after_they_are_sorted(monkeypatch: pytest.Mo
     assert store.keys_from(b"b", 2, exclusive=True) == [b"c", b"d"]
 
 
+@pytest.mark.slow
 def test_overwritten_and_deleted_entries_are_kept_from_the_garbage_collector() -> None:
     """Without `gc.freeze`, a garbage collection over a million entries stalls the node for about 170 ms."""
     store = make_store()

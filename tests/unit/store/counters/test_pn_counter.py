@@ -408,6 +408,7 @@ def test_many_superseded_shards_are_replaced_in_batches() -> None:
     assert all(entry.value is None for _, entry in store.items())
 
 
+@pytest.mark.slow
 def test_growing_number_of_counters_is_kept_from_the_garbage_collector() -> None:
     """Without `gc.freeze`, a full garbage collection over 150,000 counters stalls the node for about 100 ms."""
     store = make_store()

@@ -113,8 +113,9 @@ CHANGES = {
     "move": (lambda members: [*members[:400], members[2_500], *members[400:2_500], *members[2_501:]], 1),
     "thirty places": (lambda members: [member for at, member in enumerate(members) if at % 100 != 50], 4),
 }
+RANDOM_DIGITS = random.Random(1).randbytes(18 * 3_000).hex().encode()
 MEMBERS = {
-    "random": [random.Random(1).randbytes(18 * 3_000).hex().encode()[at : at + 36] for at in range(0, 108_000, 36)],
+    "random": [RANDOM_DIGITS[at : at + 36] for at in range(0, 108_000, 36)],
     "numbered": [b"application:cache:user-profile:%d" % number for number in range(3_000)],
     "nearly equal": [b"%04d" % number + b"x" * 300 for number in range(3_000)],
 }
