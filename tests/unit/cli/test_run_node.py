@@ -4,6 +4,8 @@ import io
 import signal
 import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
@@ -20,6 +22,20 @@ USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its pa
 def keep_logging(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps `main` from configuring the global logging of the test process."""
     monkeypatch.setattr(logs, "configure", lambda level, log_format, output: logs.LogHandler(log_format, output))
+
+
+@pytest.fixture(autouse=True)
+def keep_allocator(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps `main` from tuning the allocator of the test process, which would slow down each later test's store."""
+    monkeypatch.setattr(run_node, "configure_allocator", lambda: None)
+
+
+@pytest.fixture(autouse=True)
+def run_exit_handlers(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Ends the log's thread after the test, as `main` leaves that to the exit of the process."""
+    with ExitStack() as handlers:
+        monkeypatch.setattr(run_node, "atexit", SimpleNamespace(register=handlers.callback))
+        yield
 
 
 @pytest.fixture(autouse=True)

@@ -31,6 +31,7 @@ def send(api, line, body=None):
     try:
         return api.request(*line.split(), b"v" if body is None and line.startswith("PUT") else body)
     except StreamResponse as stream:
+        api.services.streamer.stop()
         return stream.response
 
 

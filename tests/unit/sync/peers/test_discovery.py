@@ -5,6 +5,7 @@ import logging
 import socket
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -292,9 +293,15 @@ class TruncatingServer:
         self.port = int(self._socket.getsockname()[1])
         threading.Thread(target=self._run, daemon=True).start()
 
+    def close(self) -> None:
+        self._socket.sendto(b"end", ("127.0.0.1", self.port))  # closing the socket wouldn't wake the thread
+
     def _run(self) -> None:
         while True:
             wire, client = self._socket.recvfrom(1000)
+            if wire == b"end":
+                self._socket.close()
+                return
             response = dns.message.make_response(dns.message.from_wire(wire))
             question = response.question[0]
             if question.rdtype == A_RECORD:
@@ -308,11 +315,12 @@ def test_truncated_answer_adds_addresses_and_removes_none_for_five_minutes(caplo
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers = [dns.nameserver.Do53Nameserver("127.0.0.1", server.port)]
     discovery = DnsDiscovery("cars.", 99, 1.0, lambda: resolver, now)
-    for seconds, found, known in ((0, "1 2", "1 2"), (299, "2 3", "1 2 3"), (1, "3", "2 3")):
-        now.now += seconds
-        server.addresses = [f"10.0.0.{number}" for number in found.split()]
-        discovery.refresh()
-        assert {address.host for address in discovery.addresses} == {f"10.0.0.{number}" for number in known.split()}
+    with closing(server):
+        for seconds, found, known in ((0, "1 2", "1 2"), (299, "2 3", "1 2 3"), (1, "3", "2 3")):
+            now.now += seconds
+            server.addresses = [f"10.0.0.{number}" for number in found.split()]
+            discovery.refresh()
+            assert {address.host for address in discovery.addresses} == {f"10.0.0.{each}" for each in known.split()}
     assert logged(caplog) == [
         'level=warning logger=peers msg="DNS answers are truncated" asked=cars. '
         'so="only some peers are known; allow TCP to the DNS servers"'
