@@ -123,16 +123,34 @@ def test_clusters_with_different_names_do_not_exchange_entries() -> None:
             assert second.store.entries == 0
 
 
-def test_stopping_node_hands_over_its_last_write_and_ends_its_threads() -> None:
+def test_stopping_node_hands_over_its_last_write() -> None:
     with running() as first:
         second = make_node(PEERS=address(first), GOSSIP_INTERVAL="3600")
-        before = set(threading.enumerate())
         second.start()
         wait_until(lambda: second.metrics.syncs_started.total)
         second.store.put(b"late", b"write")
         second.stop()
         assert get_from_client_port(first, "/map?k=late") == (200, "late=write\n")
-        wait_until(lambda: not {t.name for t in set(threading.enumerate()) - before} & {"gossip", "clients", "peers"})
+
+
+def test_stop_ends_the_threads_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in ("gossip.node", "gossip.net.server"):
+        monkeypatch.setattr(f"{module}.JOIN_SECONDS", 60)
+    monkeypatch.setattr("gossip.sync.pauses.HEARTBEAT_SECONDS", 3600)
+    names = {"gossip", "pause-detector", "replicator", "serve", "sweep"}
+    with running(STOP_SECONDS="60"):
+        assert names <= {thread.name for thread in threading.enumerate()}
+    assert names.isdisjoint(thread.name for thread in threading.enumerate())
+
+
+@pytest.mark.slow
+def test_stuck_thread_does_not_keep_a_node_from_stopping(monkeypatch: pytest.MonkeyPatch) -> None:
+    is_stuck, is_over = threading.Event(), threading.Event()
+    monkeypatch.setattr("gossip.node.JOIN_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.gossiper.Gossiper._run", lambda _: is_stuck.set() or is_over.wait())
+    with running(STOP_SECONDS="1"):
+        assert is_stuck.wait(30)
+    is_over.set()
 
 
 def test_each_node_has_a_new_id() -> None:

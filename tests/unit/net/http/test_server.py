@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import threading
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -97,6 +98,17 @@ def test_stop_closes_idle_connections_and_frees_the_port() -> None:
             connect(server)
         # Stopping a server that was never started must work too.
         HttpServer("127.0.0.1", server.port, lambda _: echo, Limits()).stop()
+
+
+def test_stop_ends_idle_worker_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.net.server._IDLE_THREAD_SECONDS", 3600)
+    before = set(threading.enumerate())
+    with serving(echo_in_thread) as server, connect(server) as client:
+        client.sendall(LAST_GET)
+        assert statuses(receive_all(client)) == [200]
+        threads = set(threading.enumerate()) - before
+    assert len(threads) == 2
+    wait_until(lambda: not any(thread.is_alive() for thread in threads))
 
 
 @pytest.mark.slow

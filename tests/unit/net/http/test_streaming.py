@@ -171,9 +171,10 @@ def test_stop_ends_all_streams_and_the_thread() -> None:
             client.sendall(GET)
             receive_until(client, b"1\r\na\r\n")
         assert stream_threads() - others
-        made.streamer.stop()
+        made.streamer.stop(timeout=30)
+        assert not stream_threads() - others
         assert [receive_all(client) for client in clients] == [b"0\r\n\r\n", b"0\r\n\r\n"]
-        wait_until(lambda: made.server.connections == 0 and not stream_threads() - others)
+        wait_until(lambda: made.server.connections == 0)
         assert made.streamer.alive
 
 
