@@ -78,7 +78,12 @@ class Leftovers:
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
         yield
-        fixture_owners = {self._fixture_owners.get(name) for name in item.fixturenames}
+        # A test can use fixtures that it doesn't name (`getfixturevalue`), so all of its module's count.
+        fixture_owners = {
+            owner
+            for name, owner in self._fixture_owners.items()
+            if owner is not item.session or name in item.fixturenames
+        }
         widest = next((node for node in item.listchain() if node in fixture_owners), item)
         self._assign(self._running(), _Origin(widest, item.nodeid))
 

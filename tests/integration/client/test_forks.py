@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import threading
+import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
@@ -124,8 +125,10 @@ def test_forked_process_calls_the_callback(client: Client) -> None:
         return changes
 
     client.put("flags/a", "1")
-    client.follow("flags/", lambda _, value: changes.append(value))
+    # An application that needs only the callback keeps no reference to the mirror.
+    mirror = weakref.ref(client.follow("flags/", lambda _, value: changes.append(value)))
     assert forked(follow) == [b"1", b"2"]
+    mirror().close()
 
 
 def test_fork_during_a_callback_repeats_it(client: Client) -> None:

@@ -19,6 +19,14 @@ def event_loop():
     return loop
 
 
+def stop_event_loop():
+    """Ends the threads of the event loop. The next asynchronous client gets a new loop."""
+    loop = event_loop()
+    event_loop.cache_clear()
+    asyncio.run_coroutine_threadsafe(loop.shutdown_default_executor(), loop).result()
+    loop.call_soon_threadsafe(loop.stop)
+
+
 class Awaited:
     """An `AsyncClient`, or one of its iterators or context managers, behind the interface of its blocking twin."""
 
