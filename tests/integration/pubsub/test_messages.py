@@ -76,8 +76,10 @@ class Subscriber:
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_restarts_of_nodes(is_killed: bool) -> None:
     """A restart costs messages only at the node that restarts, and changes their order nowhere."""
-    with cluster([()] * 3) as nodes:
+    with cluster([()] * 3) as nodes, ExitStack() as stack:
         subscribers = [Subscriber(node) for node in nodes]
+        for subscriber in subscribers:
+            stack.enter_context(subscriber.subscription)
         with Publisher(nodes[0], "first") as first, Publisher(nodes[1], "second") as second:
             first.wait_for_more()
             restarted = nodes[1]
