@@ -31,7 +31,6 @@ def send(api, line, body=None):
     try:
         return api.request(*line.split(), b"v" if body is None and line.startswith("PUT") else body)
     except StreamResponse as stream:
-        api.services.streamer.stop()
         return stream.response
 
 
