@@ -132,7 +132,7 @@ def test_writes_share_one_connection_per_peer_and_start_no_thread(signed, monkey
 )
 def test_write_for_all_reconnects_only_if_peers_could_run_out_of_connections(peers, is_legacy, reconnects, monkeypatch):
     if is_legacy:
-        monkeypatch.setattr(codec, "_SUPPORTS_LINKS", 0)
+        monkeypatch.setattr(compat, "accepts_links", lambda _: False)
     with peer_ports(peers) as (addresses, _), Writer(addresses) as node:
         assert [node.write() for _ in range(3)] == [(peers, True)] * 3
         assert (node.metrics.links_opened.total > peers) == reconnects
@@ -313,7 +313,7 @@ def test_idle_link_is_closed(monkeypatch):
 def test_signed_pushes_are_paced_only_for_releases_that_limit_their_rate(is_legacy, monkeypatch):
     monkeypatch.setattr(compat, "LEGACY_SIGNED_RATE", 0.01)
     if is_legacy:
-        monkeypatch.setattr(codec, "_SUPPORTS_LINKS", 0)
+        monkeypatch.setattr(compat, "accepts_links", lambda _: False)
     with peer_ports(1, signed=True) as (addresses, _), Writer(addresses, make_signer()) as node:
         assert node.write() == (1, True)
         assert node.write(seconds=0.3 if is_legacy else 30) == ((0, False) if is_legacy else (1, True))
