@@ -14,10 +14,11 @@ COPY gossip ./gossip
 # Compile now, because the root file system may be read-only at run time. The sources in an image don't change, so Python
 # need not check them. Set file modes, because those of a checkout depend on the umask and the node runs as another user.
 # To keep the image small, the compiled modules replace the node's sources, and have no column numbers, docstrings or
-# asserts, which only narrow types. The Python client keeps its sources, because applications import it.
+# asserts, which only narrow types. The Python client keeps its sources, because applications import it. Its
+# asyncio and pytest modules aren't compiled, because neither the node nor its commands import them.
 RUN python -X no_debug_ranges -m compileall -q -o 2 -b -x '^/app/gossip/client/' /app/gossip \
  && python -c 'import pathlib; [file.with_suffix(".py").unlink() for file in pathlib.Path("gossip").rglob("*.pyc")]' \
- && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash /app \
+ && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash -x '/client/(async_client|testing)' /app \
  && chmod -R u=rwX,go=rX /app
 
 FROM ${PYTHON}
