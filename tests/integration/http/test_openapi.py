@@ -88,13 +88,12 @@ STREAMS = ("watch", "watchFlags", "subscribe")
 """The IDs of the operations that send events. Their schema is that of the stream; Schemathesis applies it to events."""
 
 
-def test_responses_match_the_document(node: RunningNode, tmp_path: Path, is_full_run: bool) -> None:
+@pytest.mark.release
+def test_responses_match_the_document(node: RunningNode, tmp_path: Path) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)
     command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{node.url}/openapi.json", "--no-color"]
     command += [f"--checks={','.join(CHECKS)}", f"--max-examples={INPUTS}", "--continue-on-failure", "--warnings=off"]
     command += [f"--seed={SEED}", *(f"--exclude-operation-id={id}" for id in STREAMS)]
-    if not is_full_run:  # the rest takes minutes
-        command += ["--phases=fuzzing", "--mode=positive", "--include-path-regex=^/map"]
     environ = {**os.environ, "SCHEMATHESIS_HOOKS": str(Path(__file__).with_name("schemathesis_hooks.py"))}
     done = subprocess.run(
         command, env=environ, cwd=tmp_path, capture_output=True, text=True, timeout=600 + 60 * INPUTS, check=False

@@ -84,7 +84,7 @@ def test_clients_that_never_read(node: RunningNode, port: Port, attack: Callable
     write(node, port, b"", b"large", b"another")  # otherwise there is no room for all flags in one answer
 
 
-@pytest.mark.ordinary_cases("HTTP", "flags", "Redis")
+@pytest.mark.ordinary_cases("HTTP", "Redis")
 def test_a_thousand_clients_that_never_read(
     node: RunningNode, port: Port, attack: Callable[..., Attack], is_full_run: bool
 ) -> None:

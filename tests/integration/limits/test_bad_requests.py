@@ -193,6 +193,7 @@ def test_deep_json_does_not_crash_a_node_with_small_thread_stacks() -> None:
         assert node.process.poll() is None
 
 
+@pytest.mark.release
 def test_queries_with_thousands_of_parameters(node: RunningNode, attack: Callable[..., Attack]) -> None:
     with attack(), socket.create_connection(("127.0.0.1", node.client_port)) as connection:
         for number in range(1100):

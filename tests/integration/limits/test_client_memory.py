@@ -77,6 +77,7 @@ def work_for(node: RunningNode, act: Callable[[], object]) -> float:
 # Memory
 
 
+@pytest.mark.release
 def test_burst_to_many_subscribers(node: RunningNode, attack: Attack) -> None:
     with attack, ExitStack() as stack:
         for _ in range(200):

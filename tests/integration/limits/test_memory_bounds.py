@@ -20,6 +20,7 @@ pytestmark = pytest.mark.cpu
 STORED = 45_000
 
 
+@pytest.mark.release
 def test_key_churn_allocates_no_large_blocks() -> None:
     """Allocators rarely give large blocks back to the system."""
     table = make_store()._table

@@ -61,7 +61,7 @@ def minutes(name: str, by_hour: dict[int, float]) -> str:
 
 @pytest.mark.cpu
 @pytest.mark.early
-@pytest.mark.ordinary_cases("volatile-lru-application")
+@pytest.mark.release
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_old_node_costs_what_a_new_one_costs(policy: str, workload: str, tmp_path: Path) -> None:

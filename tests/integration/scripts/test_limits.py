@@ -162,6 +162,7 @@ def test_scripts_behind_a_large_one_in_its_transaction_need_no_further_run() -> 
     assert (replies, runs) == ([b":1\r\n"] * 5, 2)
 
 
+@pytest.mark.release
 def test_many_scripts_at_the_memory_limit_fit_into_the_nodes_memory(scale: int) -> None:
     script = HOLD + INCREMENT
     with cluster([["--redis-port=0"]] * 3, fast_gossip=False) as nodes, ThreadPoolExecutor(12 * scale) as pool:

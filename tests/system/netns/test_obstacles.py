@@ -235,7 +235,7 @@ OBSTACLES = {
 }
 
 
-@pytest.mark.ordinary_cases("proxy denies", "small MTU", "old pods closed", "other application")
+@pytest.mark.ordinary_cases("proxy denies", "other application")
 @pytest.mark.parametrize("obstacle", OBSTACLES.values(), ids=OBSTACLES.keys())
 def test_rollout_keeps_the_map(deployment, obstacle):
     obstacle.before_install(deployment)
