@@ -56,6 +56,7 @@ def test_later_seed_file_adds_values_but_changes_none(tmp_path: Path, old: str, 
         wait_until(lambda: get_from_client_port(peer, "/map?k=flag&k=added") == values)
 
 
+@pytest.mark.slow
 def test_changed_initial_value_is_among_the_warnings(tmp_path: Path) -> None:
     before, after = tmp_path / "before.json", tmp_path / "after.json"
     before.write_text('{"flags/a": {"value": "off"}}')

@@ -205,6 +205,7 @@ def test_fold_needs_the_consent_of_each_node(fault):
     assert shards(cluster) == [0, 0, 0]
 
 
+@pytest.mark.slow
 def test_fold_that_waits_for_a_transaction_until_its_lease_ends_stores_nothing(monkeypatch):
     cluster, waits = Cluster(2), []
     leave_shards(cluster, range(11, 15))

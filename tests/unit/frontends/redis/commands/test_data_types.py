@@ -100,6 +100,7 @@ def test_transaction_whose_values_would_not_fit_runs_no_command(growth):
         assert sorted(client.ask("KEYS", "*")) == [b"h", b"s"]
 
 
+@pytest.mark.slow
 def test_export_and_import_keep_type_ttl_and_flushing():
     with serving() as source, source.client() as client:
         ask(client, "HSET h b 1 a 2", "SADD s m", "EXPIRE s 900")
