@@ -110,7 +110,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
                 return
             self._input.feed(packet)
             self._states.on_commands(Event.WORK)
-        elif self._replies.held and self._replies.waits.can_finish:
+        elif self._replies.held and self._replies.acks.can_finish:
             self._waiting.release_acked()
         elif self._pipeline.can_answer and not self._flow.is_backed_up:
             pass  # the client was resumed for a pending command, so a read would be in vain
@@ -301,15 +301,15 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
         is_done = is_sent and not (is_over or owes_replies or self._replies.held)
         if is_done and states.input is EMPTY and self._input.parser.is_idle:
             states.on_commands(Event.DONE)
-            if self._replies.waits.impatient_until and not self.has_input():
-                self._replies.waits.end_impatience()
+            if self._replies.acks.impatient_until and not self.has_input():
+                self._replies.acks.end_impatience()
         return not (is_over and is_sent)
 
     def _schedule(self, read: bool, write: bool) -> None:
         """Has the event loop serve the connection for these events of its socket, its ack timeout, and work it has."""
         has_new_events = read != self.waits_to_read or write != self.waits_to_write
         self.waits_to_read, self.waits_to_write = read, write
-        self.deadline = self._replies.waits.deadline if self._replies.held else math.inf
+        self.deadline = self._replies.acks.deadline if self._replies.held else math.inf
         if self._states.thread is ON_LOOP:  # otherwise the loop does all this when it gets the connection back
             if has_new_events:
                 self.server.update_events(self)
@@ -352,7 +352,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
 
     @property
     def has_work(self) -> bool:
-        if self._replies.held and self._replies.waits.can_finish:
+        if self._replies.held and self._replies.acks.can_finish:
             return True
         if self._pipeline.unanswered:
             return self._pipeline.can_answer and self._flow.may_run()

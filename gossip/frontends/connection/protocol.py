@@ -1,4 +1,4 @@
-"""What the Redis and memcached ports each add to `CommandConnection`: how to run a request, and to encode a reply."""
+"""The interface that the Redis and memcached ports implement for `CommandConnection`: run requests, encode replies."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

@@ -95,7 +95,7 @@ class Replies:
         self._writes_seen = 0
         self.held: deque[_Held] = deque()
         """The reply of the oldest write that waits for acks, and all replies after it."""
-        self.waits = AckWaits(record, port.wait, WAIT_SECONDS)
+        self.acks = AckWaits(record, port.wait, WAIT_SECONDS)
         """The writes whose replies are held."""
         self._input_bytes = 0
         """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
@@ -124,7 +124,7 @@ class Replies:
         self._writes_seen = self.record.count
         if self.held and call.wants_acks:
             return True
-        if self.waits.unsent_writes:
+        if self.acks.unsent_writes:
             # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
             # the client's earlier writes that are not sent yet.
             return False
@@ -139,7 +139,7 @@ class Replies:
         self.held_bytes += size + _REPLY_OVERHEAD_BYTES
         self.private_bytes += _REPLY_OVERHEAD_BYTES + (0 if shared else size)
         if is_write:
-            self.waits.add()
+            self.acks.add()
 
     def count_in(self, tally: Tally) -> None:
         """Counts further commands in `tally`, the metrics of the thread that takes over the connection."""
@@ -161,22 +161,22 @@ class Replies:
 
     def release_acked(self) -> None:
         """Passes the replies that no longer wait for acks to the send buffer. Does not block."""
-        while self.waits.can_finish:
-            self._release(*self.waits.finish_oldest())
+        while self.acks.can_finish:
+            self._release(*self.acks.finish_oldest())
 
     def await_acks(self) -> None:
         """Blocks until the peers ack the client's writes or time out, then passes all replies to the send buffer."""
         is_full = self.is_full
-        self.waits.send()
+        self.acks.send()
         while self.held:
-            self._release(*self.waits.finish_oldest(delays_commands=is_full))
+            self._release(*self.acks.finish_oldest(delays_commands=is_full))
 
     def close(self) -> None:
         """For a client that has gone, frees the replies that wait for acks, and counts their commands in the metrics.
 
         The client's writes still replicate.
         """
-        self.waits.close()
+        self.acks.close()
         self._release(Acks(0, is_enough=True), len(self.held))
 
     def _release(self, acks: Acks, writes: int) -> None:

@@ -59,10 +59,10 @@ class Waiting:
 
     def park_for_acks(self) -> None:
         """Sends the writes whose replies are held, and resumes the client on their acks. Raises NeedsThread."""
-        self._replies.waits.send(self._resume)
+        self._replies.acks.send(self._resume)
         # The event loop would busy-poll the socket of a connection that is closing, at EOF or shedding.
         can_park = self._states.commands is SERVING and self._states.input not in AT_EOF
-        if not can_park or self._replies.waits.unsent_writes:
+        if not can_park or self._replies.acks.unsent_writes:
             self.block(self.await_acks)
 
     def release_acked(self) -> None:
@@ -79,7 +79,7 @@ class Waiting:
 
     def start_pipeline(self) -> None:
         """Starts the pending commands, behind the client's earlier writes."""
-        self._replies.waits.send(self._resume)
+        self._replies.acks.send(self._resume)
         self._pipeline.start(on_done=self._resume)
 
     # Moving to a worker thread
@@ -93,7 +93,7 @@ class Waiting:
 
     def block(self, step: Step) -> None:
         """Calls `step`, which may block. On the event loop, saves it for `take_saved_step` and raises NeedsThread."""
-        self._replies.waits.send(self._resume)
+        self._replies.acks.send(self._resume)
         if self._states.thread is ON_WORKER:
             with blocking_allowed(True):
                 step()
@@ -123,8 +123,8 @@ class Waiting:
         So the writes' ack timeout runs while the pipeline continues, and the client's read timeout doesn't expire.
         Returns whether replies are left.
         """
-        self._replies.waits.send(self._resume)
-        if self._replies.waits.can_finish:
+        self._replies.acks.send(self._resume)
+        if self._replies.acks.can_finish:
             self.release_acked()
         self._flow.send()
         return self._flow.has_unsent_replies
