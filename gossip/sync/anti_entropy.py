@@ -311,7 +311,7 @@ class AntiEntropy:
         # Buffered counter increments become entries now, so that the push carries current values.
         store.flush_counters()
         builder = self._builder(store.limits.peer_value_bytes, sender)
-        builder.add_keys(keys)
+        builder.add_keys(keys, is_push=True)
         return builder.message
 
     def ping_message(self, joining: bool = False) -> Message:

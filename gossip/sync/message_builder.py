@@ -15,6 +15,7 @@ from collections import deque
 from itertools import islice
 from typing import TypeVar
 
+from gossip.store.counters.pn_counter import is_superseded_shard
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.merkle import children, is_leaf
@@ -123,12 +124,17 @@ class MessageBuilder:
             if key not in listed and not self._add_entry(key, entry):
                 return
 
-    def add_keys(self, keys: deque[bytes]) -> None:
+    def add_keys(self, keys: deque[bytes], is_push: bool = False) -> None:
         """Adds the entries for keys from the front of the queue until the message is full. Pops each key that it has
-        handled."""
+        handled.
+
+        A push leaves out the shards that were superseded while they waited. The peer makes their tombstones itself when
+        the superseding write arrives. If one came first, the peer would show a total without that shard.
+        """
         while keys:
-            entry = self._store.get_stored(keys[0])
-            if entry and not self._add_entry(keys[0], entry):
+            key = keys[0]
+            entry = self._store.get_stored(key)
+            if entry and not (is_push and is_superseded_shard(key, entry)) and not self._add_entry(key, entry):
                 return
             keys.popleft()
 

@@ -218,6 +218,11 @@ def superseded_shard(shard: Entry, plain: Entry) -> Entry | None:
     return Entry(stamp=max(shard.stamp, plain.stamp), origin=MAX_ORIGIN, value=None)
 
 
+def is_superseded_shard(key: bytes, entry: Entry) -> bool:
+    """Returns whether the entry is a tombstone as `superseded_shard` makes it."""
+    return entry.origin == MAX_ORIGIN and entry.value is None and not entry.attributes and key[0] == INTERNAL
+
+
 def follow_ttl_change(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:
     """Returns the shard updated for a TTL change of `plain`, which must be live; None if the shard needs no update."""
     if shard.base.write_id != plain.write_id:

@@ -333,3 +333,20 @@ def test_each_push_has_the_latest_additions_to_a_counter() -> None:
         store.add(b"hits", 1)
         ((_, entry),) = node.push_message(deque([key])).entries
         assert (entry.value or b"").split()[0] == total
+
+
+@pytest.mark.parametrize("value", [b"100", None], ids=["write", "delete"])
+def test_counter_keeps_its_total_until_the_write_that_restarts_it_arrives(value: bytes | None) -> None:
+    here, there = make_store(1), make_store(2)
+    here.add(b"hits", 1)
+    there.add(b"hits", 2)
+    exchange_between(here, there)
+    queued = deque([here.own_shard_key(b"hits")])
+    restart = [(b"hits", Entry(NOON + MICROS, 3, value))]
+
+    here.merge(restart)
+    there.merge(make_anti_entropy(here).push_message(queued).entries)
+    assert there.get(b"hits").value == b"3"
+
+    there.merge(restart)
+    assert there.fingerprint() == here.fingerprint()
