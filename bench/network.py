@@ -1,8 +1,11 @@
 """Measures what a web request waits for: at its sidecar, and at one Redis server across the network.
 
 Three nodes have a peer secret, and Redis has no replicas. Relays add the same latency to the links between the nodes
-and to the link to Redis. One redis-py client sends a request at a time, with 300-byte values; the requests, the servers
-and the round trips take turns. Each figure is a median. CACHE_PREFIXES covers only the keys of the cache miss.
+and to the link to Redis. One request runs at a time, with 300-byte values. The kinds of request, the servers and the
+round trips take turns, and the requests of each kind go to the three pods in turn, as behind a load balancer. Each
+figure is a median. CACHE_PREFIXES covers only the keys of the cache miss.
+
+The client is redis-py, or Gossipcar's Python client for HTTP. At Redis, `SET` replaces `PUT`, and `INCR` `/limit`.
 
 The relays share the cores with the servers. That can count against the sidecar, whose writes pass two relays at once.
 """
@@ -23,6 +26,7 @@ from bench import servers
 from bench.common import argument_parser, machine, print_cells, print_table_head
 from bench.load import BadReply
 from bench.relay import Relays
+from gossip.client import Client
 from tests.support.resp import connected
 
 if TYPE_CHECKING:
@@ -33,49 +37,77 @@ VALUE = b"v" * 300
 TTL_SECONDS = 3600
 KEYS = [f"session:{number}" for number in range(1000)]
 NEW_CACHE_KEYS = (f"cache:{number}" for number in itertools.count())
-MANY_READS = 20
 PAUSE_SECONDS = 0.005
 """The time before each request, in which the servers finish the previous request's work and fall idle."""
 
 
-def read(client: "Redis", keys: list[str]) -> None:
-    if any(client.get(key) != VALUE for key in keys):
+class Pod(NamedTuple):
+    """The clients of one pod's application."""
+
+    sidecar: "Redis"
+    http: Client
+    redis: "Redis"
+
+
+def read(client: "Redis", key: str) -> None:
+    if client.get(key) != VALUE:
         raise BadReply("GET returned a wrong value")
-
-
-def read_at_once(client: "Redis", keys: list[str]) -> None:
-    if client.mget(keys) != [VALUE] * len(keys):
-        raise BadReply("MGET returned wrong values")
 
 
 def write(client: "Redis", key: str) -> None:
     client.set(key, VALUE, ex=TTL_SECONDS)
 
 
-def miss_and_fill(client: "Redis") -> None:
+def read_and_write(client: "Redis", key: str) -> None:
+    read(client, key)
+    write(client, key)
+
+
+def miss_and_fill(client: "Redis", _: str) -> None:
     key = next(NEW_CACHE_KEYS)
     if client.get(key) is not None:
         raise BadReply("GET returned a value for a new key")
     write(client, key)
 
 
-PAGE = f"{MANY_READS} reads, one by one, and a write"
-SESSION = "a session's read and write"
-PLAIN_WRITE = "one write"
-ATOMIC_WRITE = "a rate limit's `INCR`"
-REQUESTS: dict[str, Callable[["Redis", list[str]], object]] = {
-    "one read": lambda client, keys: read(client, keys[:1]),
-    "a cache miss and its fill": lambda client, _: miss_and_fill(client),
-    PAGE: lambda client, keys: (read(client, keys), write(client, keys[0])),
-    f"{MANY_READS} reads in one `MGET`, and a write": lambda client, keys: (
-        read_at_once(client, keys),
-        write(client, keys[0]),
-    ),
-    SESSION: lambda client, keys: (read(client, keys[:1]), write(client, keys[0])),
-    PLAIN_WRITE: lambda client, keys: write(client, keys[0]),
-    ATOMIC_WRITE: lambda client, keys: client.incr(f"rate:{keys[0]}"),
+def increment(client: "Redis", key: str) -> None:
+    client.incr(f"rate:{key}")
+
+
+def put(client: Client, key: str) -> None:
+    client.put(key, VALUE, ttl=TTL_SECONDS)
+
+
+def check_limit(client: Client, key: str) -> None:
+    if not client.limit(key, max=1_000_000, per=60):
+        raise BadReply("/limit refused a request")
+
+
+class Request(NamedTuple):
+    """A kind of web request, as functions of a client and a key. With `over_http`, that is what the sidecar gets."""
+
+    commands: Callable[["Redis", str], None]
+    over_http: Callable[[Client, str], None] | None = None
+
+    def send_to_sidecar(self, pod: Pod, key: str) -> None:
+        if self.over_http:
+            self.over_http(pod.http, key)
+        else:
+            self.commands(pod.sidecar, key)
+
+    def send_to_redis(self, pod: Pod, key: str) -> None:
+        self.commands(pod.redis, key)
+
+
+REQUESTS = {
+    "`GET`": Request(read),
+    "a cache miss and its fill": Request(miss_and_fill),
+    "HTTP `PUT`": Request(write, put),
+    "HTTP `/limit`": Request(increment, check_limit),
+    "`SET`": Request(write),
+    "a session's `GET` and `SET`": Request(read_and_write),
+    "`INCR`": Request(increment),
 }
-"""The commands of each kind of web request, for a client and `MANY_READS` random keys."""
 
 
 class Figures(NamedTuple):
@@ -89,13 +121,6 @@ class Figures(NamedTuple):
         """Returns a request's latency at the sidecar and at Redis, and their ratio."""
         sidecar, redis = self.sidecar[request], self.redis[request]
         return [f"{rounded(sidecar)} ms", f"{rounded(redis)} ms", rounded(sidecar / redis)]
-
-    def break_even(self, write_request: str) -> int | None:
-        """Returns the fewest reads, sent one by one, that make up for a write's latency; None if reads save nothing."""
-        saved = {request: self.redis[request] - self.sidecar[request] for request in REQUESTS}
-        # A single read wouldn't do: only the first command after a pause has to wake the processes up.
-        saved_per_read = (saved[PAGE] - saved[SESSION]) / (MANY_READS - 1)
-        return max(0, math.floor(-saved[write_request] / saved_per_read) + 1) if saved_per_read > 0 else None
 
 
 def rounded(figure: float) -> str:
@@ -131,36 +156,36 @@ class Link:
         return (low + high) / 2
 
 
-def measure(link: Link, sidecar: "Redis", redis: "Redis", round_trips_ms: list[float], seconds: float) -> list[Figures]:
+def measure(link: Link, pods: list[Pod], round_trips_ms: list[float], seconds: float) -> list[Figures]:
     """Sends all requests to both servers again and again, and returns the figures for each of the round trips."""
     delays = [link.find_delay(round_trip) for round_trip in round_trips_ms]
-    turns = [(client, request) for client in (sidecar, redis) for request in REQUESTS]
+    turns = [(send, name) for send in (Request.send_to_sidecar, Request.send_to_redis) for name in REQUESTS]
     round_trips, latencies = defaultdict(list), defaultdict(list)
     end = time.monotonic() + seconds
-    while not latencies or time.monotonic() < end:
+    for pod in itertools.cycle(pods):
         for delay in delays:
             round_trips[delay].append(link.round_trip_ms(delay, pings=9))
-            for client, request in random.sample(turns, len(turns)):
-                keys = random.sample(KEYS, MANY_READS)
+            for send, name in random.sample(turns, len(turns)):
+                key = random.choice(KEYS)
                 time.sleep(PAUSE_SECONDS)
-                latencies[delay, client, request].append(milliseconds(REQUESTS[request], client, keys))
+                latencies[delay, send, name].append(milliseconds(send, REQUESTS[name], pod, key))
+        if pod is pods[-1] and time.monotonic() >= end:
+            break
 
-    def medians(delay: float, client: "Redis") -> dict[str, float]:
-        return {request: median(latencies[delay, client, request]) for request in REQUESTS}
+    def figures(delay: float) -> Figures:
+        sidecar = {name: median(latencies[delay, Request.send_to_sidecar, name]) for name in REQUESTS}
+        redis = {name: median(latencies[delay, Request.send_to_redis, name]) for name in REQUESTS}
+        return Figures(median(round_trips[delay]), sidecar, redis)
 
-    return [Figures(median(round_trips[delay]), medians(delay, sidecar), medians(delay, redis)) for delay in delays]
+    return [figures(delay) for delay in delays]
 
 
-def print_tables(results: list[Figures]) -> None:
-    """Prints the latencies and the break-even points, from which the README's table is taken."""
+def print_table(results: list[Figures]) -> None:
+    """Prints the latencies, from which the README's table is taken."""
     links = [f"round trip {rounded(figures.round_trip)} ms" for figures in results]
     print_table_head(["request"], [heading for link in links for heading in (f"{link}: sidecar", "Redis", "ratio")])
     for request in REQUESTS:
         print_cells(request, *(cell for figures in results for cell in figures.cells(request)))
-    print_table_head(["the sidecar is faster from"], links)
-    for label, request in (("reads per plain write", PLAIN_WRITE), ("reads per atomic write", ATOMIC_WRITE)):
-        counts = [figures.break_even(request) for figures in results]
-        print_cells(label, *("never" if count is None else count for count in counts))
 
 
 def main(arguments: list[str]) -> None:
@@ -179,13 +204,19 @@ def main(arguments: list[str]) -> None:
         relays = stack.enter_context(Relays())
         redis_port = relays.start(stack.enter_context(servers.redis(replicas=0)).ports["redis"][0])
         cluster = stack.enter_context(servers.cluster(NODES, "--cache-prefixes=cache:", route=relays.start))
-        sidecar = stack.enter_context(Redis("127.0.0.1", cluster.ports["redis"][0]))
-        redis = stack.enter_context(Redis("127.0.0.1", redis_port))
-        for client in (sidecar, redis):
+        pods = [
+            Pod(
+                sidecar=stack.enter_context(Redis("127.0.0.1", node.redis_port)),
+                http=stack.enter_context(Client(node.url)),
+                redis=stack.enter_context(Redis("127.0.0.1", redis_port)),
+            )
+            for node in cluster.nodes
+        ]
+        for client in (pods[0].sidecar, pods[0].redis):
             client.mset(dict.fromkeys(KEYS, VALUE))
         bare = stack.enter_context(connected(redis_port))
         link = Link(relays, lambda: bare.ask("PING"))
-        results = measure(link, sidecar, redis, options.round_trips, options.seconds)
+        results = measure(link, pods, options.round_trips, options.seconds)
         if cluster.unacked_writes():
             raise BadReply("some writes were not acked by all nodes")
-    print_tables(results)
+    print_table(results)

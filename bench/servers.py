@@ -80,8 +80,8 @@ class Cluster(Service):
         wait_until(have_same_fingerprint, SETTLE_SECONDS, what="all nodes to catch up", pause=0.1)
 
     def unacked_writes(self) -> float:
-        """Returns the first node's count of writes that timed out waiting for acks; 0 if it lacks that metric."""
-        metrics = requests.get(f"{self.nodes[0].health_url}/metrics", timeout=10).text
+        """Returns the number of writes that timed out waiting for acks; 0 if the nodes lack that metric."""
+        metrics = "".join(requests.get(f"{node.health_url}/metrics", timeout=10).text for node in self.nodes)
         return sum(float(count) for count in _UNACKED_WRITES.findall(metrics))
 
     def wait_until_formed(self, writers: int) -> None:

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from bench import atomic, network
+from bench import atomic
 from bench.__main__ import SUBCOMMANDS
 from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
@@ -128,10 +128,15 @@ def test_atomic_commands_are_compared_with_set_nx():
     assert rows[1][headings.index("CPU ratio to `SET NX`")] == "1.00"
 
 
-@pytest.mark.parametrize(("page_ms", "expected"), [(5, [5, 9]), (15, [None, None])], ids=["fast reads", "slow reads"])
-def test_break_even_is_the_first_number_of_reads_that_saves_more_than_the_write_costs(page_ms, expected):
-    """With fast reads, each saves 0.5 ms. A plain write costs 2 ms more than at Redis, and an atomic one 4.2 ms."""
-    redis = dict.fromkeys(network.REQUESTS, 1) | {network.PAGE: 12.5}
-    sidecar = dict.fromkeys(network.REQUESTS, 3) | {network.PAGE: page_ms, network.ATOMIC_WRITE: 5.2}
-    figures = network.Figures(1, sidecar, redis)
-    assert [figures.break_even(write) for write in (network.PLAIN_WRITE, network.ATOMIC_WRITE)] == expected
+def test_network_compares_each_request_with_redis():
+    headings, rows = table(bench("network", *TINY_RUNS["network"]))
+    assert headings[2:] == ["Redis", "ratio"]
+    assert [row[0] for row in rows] == [
+        "`GET`",
+        "a cache miss and its fill",
+        "HTTP `PUT`",
+        "HTTP `/limit`",
+        "`SET`",
+        "a session's `GET` and `SET`",
+        "`INCR`",
+    ]
