@@ -87,14 +87,6 @@ def send_malformed_frame(browser: ClientConnection) -> None:
 WAYS_TO_LEAVE = (ClientConnection.close, vanish, send_malformed_frame)
 
 
-def test_watch_a_flag(node: RunningNode, other_pod: Client) -> None:
-    other_pod.put("flags/dark-mode", "on")
-    with Application("python", node, "Watch a flag") as application:
-        assert application.read_line() == "flags/dark-mode b'on'\n"
-        other_pod.delete("flags/dark-mode")
-        assert application.read_line() == "flags/dark-mode None\n"
-
-
 def test_presence(language: str, folder: Path, node: RunningNode, other_pod: Client) -> None:
     with Application(language, node, "Presence", PRESENCE_SERVER[language] + CALLS[language], folder) as application:
         assert application.call("online") == []
@@ -203,7 +195,7 @@ def test_every_recipe_is_tested() -> None:
     titles = [section.partition("\n")[0] for section in RECIPES]
     elsewhere = ["Feature flags", "Rate limits in Express"]  # in tests/compat/openapi and tests/compat/redis
     elsewhere += ["Run a job in one pod"]  # in test_ordinary_day.py
-    here = ["Watch a flag", "Shared configuration", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
+    here = ["Shared configuration", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
     assert sorted(titles) == sorted(elsewhere + here)
 
 

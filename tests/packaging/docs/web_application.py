@@ -16,9 +16,9 @@ from tests.support.programs import is_listening
 
 IN_THREAD = """
 import threading
-threading.Thread(target=exec, args=({source!r}, {{**globals(), "print": watched.__setitem__}}), daemon=True).start()
+threading.Thread(target=exec, args=({source!r}, {{**globals()}}), daemon=True).start()
 """
-"""Runs a recipe that never returns. The pairs that it prints go into the dict `watched`."""
+"""Runs a recipe that never returns."""
 
 OWN_CODE = """
 import json, logging, websockets.sync.server
@@ -31,8 +31,10 @@ logging.getLogger("websockets").setLevel(logging.CRITICAL)
 presence = websockets.sync.server.serve(lambda connection: serve(connection, connection.request.path[1:]), port=8765)
 threading.Thread(target=presence.serve_forever, daemon=True).start()
 
+live_flags = client.follow("flags/")
+
 def watched_flag(name):
-    return (watched.get(f"flags/{name}") or b"").decode()
+    return (live_flags.get(f"flags/{name}") or b"").decode()
 
 def price(product, in_database):
     return cache.setdefault(product, in_database)
@@ -58,11 +60,10 @@ urlpatterns.append(path("call/<name>", call))
 
 def source_code(node, chat_port, presence_port):
     settings = "".join(documented_settings("Django", "python", "localhost:6379", node.redis_port))
-    source = DJANGO.format(settings=settings) + code(INTRODUCTION, "python") + "watched = {}\n"
+    source = DJANGO.format(settings=settings) + code(INTRODUCTION, "python")
     for title in ("Feature flags", "Presence", "Cache invalidation", "Rate limits"):
         source += code(recipe(title), "python")
-    for title in ("Watch a flag", "Live updates"):
-        source += IN_THREAD.format(source=for_test(code(recipe(title), "python"), chat_port))
+    source += IN_THREAD.format(source=for_test(code(recipe("Live updates"), "python"), chat_port))
     return for_test(source + OWN_CODE, presence_port) + SERVE
 
 
