@@ -5,7 +5,8 @@ and to the link to Redis. One request runs at a time, with 300-byte values. The 
 round trips take turns, and the requests of each kind go to the three pods in turn, as behind a load balancer. Each
 figure is a median. CACHE_PREFIXES covers only the keys of the cache miss.
 
-The client is redis-py, or Gossipcar's Python client for HTTP. At Redis, `SET` replaces `PUT`, and `INCR` `/limit`.
+The client is redis-py, or Gossipcar's Python client for HTTP. Redis gets `SET` in place of `PUT`, and `INCR` in place
+of `/limit`.
 
 The relays share the cores with the servers. That can count against the sidecar, whose writes pass two relays at once.
 """
@@ -84,7 +85,7 @@ def check_limit(client: Client, key: str) -> None:
 
 
 class Request(NamedTuple):
-    """A kind of web request, as functions of a client and a key. With `over_http`, that is what the sidecar gets."""
+    """A kind of web request. Redis gets `commands`; the sidecar gets `over_http` if given, and else `commands`."""
 
     commands: Callable[["Redis", str], None]
     over_http: Callable[[Client, str], None] | None = None

@@ -344,8 +344,8 @@ class Store:
                 entry = encode_shard(shard)
                 entry = entry._replace(attributes=self.expiry.inherit(own_key, table.find(own_key), entry.attributes))
                 self._check_writable({own_key: (entry.value, entry.attributes)})
-                if plain and is_fold(plain):
-                    # The shard may overtake the fold's commit, and a peer without the base would read only the shard.
+                if plain and plain.value is not None:
+                    # The shard may overtake its base, and a peer without the base would read only the shard.
                     self.outbox.add(key)
                 table.set_and_replicate(own_key, entry)
             if shard.is_cached:

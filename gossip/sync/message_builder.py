@@ -128,8 +128,8 @@ class MessageBuilder:
         """Adds the entries for keys from the front of the queue until the message is full. Pops each key that it has
         handled.
 
-        A push leaves out the shards that were superseded while they waited. The peer makes their tombstones itself when
-        the superseding write arrives. If one came first, the peer would show a total without that shard.
+        A push leaves out the tombstones of superseded shards. The peer supersedes the shards when the write arrives.
+        If a tombstone arrived before that write, the peer would show the old total without one shard.
         """
         while keys:
             key = keys[0]

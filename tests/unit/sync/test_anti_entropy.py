@@ -350,3 +350,12 @@ def test_counter_keeps_its_total_until_the_write_that_restarts_it_arrives(value:
 
     there.merge(restart)
     assert there.fingerprint() == here.fingerprint()
+
+
+def test_push_of_an_increment_brings_the_value_to_which_it_adds() -> None:
+    here, there = make_store(1), make_store(2)
+    here.outbox.start(wake=lambda: None)
+    here.merge([(b"hits", Entry(NOON, 3, b"100"))])
+    here.add(b"hits", 1)
+    there.merge(make_anti_entropy(here).push_message(deque(here.outbox.take())).entries)
+    assert there.get(b"hits").value == b"101"
