@@ -89,11 +89,13 @@ STREAMS = ("watch", "watchFlags", "subscribe")
 
 
 @pytest.mark.release
+@pytest.mark.early
 def test_responses_match_the_document(node: RunningNode, tmp_path: Path) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)
     command = [str(Path(sys.executable).with_name("schemathesis")), "run", f"{node.url}/openapi.json", "--no-color"]
     command += [f"--checks={','.join(CHECKS)}", f"--max-examples={INPUTS}", "--continue-on-failure", "--warnings=off"]
     command += [f"--seed={SEED}", *(f"--exclude-operation-id={id}" for id in STREAMS)]
+    command += ["--suppress-health-check=too_slow"]  # it times the fuzzer's own generator, and so the machine
     environ = {**os.environ, "SCHEMATHESIS_HOOKS": str(Path(__file__).with_name("schemathesis_hooks.py"))}
     done = subprocess.run(
         command, env=environ, cwd=tmp_path, capture_output=True, text=True, timeout=600 + 60 * INPUTS, check=False

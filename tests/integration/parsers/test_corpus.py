@@ -34,11 +34,12 @@ def test_corpus_stays_small() -> None:
 @pytest.mark.skipif(find_spec("atheris") is None, reason="unavoidable: there is no atheris for this platform")
 @pytest.mark.parametrize("name", TARGETS)
 def test_fuzzer_finds_no_failure(name: str, tmp_path: Path) -> None:
-    """A failing input is saved as `crash-*` in the folder that the message names."""
-    options = [f"-max_total_time={SECONDS}", "-max_len=4096", f"-artifact_prefix={tmp_path}/"]
+    """A failing input is saved as `crash-*` or `timeout-*` in the folder that the message names."""
+    # The timeout is for one input, because instrumenting the code alone can take a minute on a busy machine.
+    options = [f"-max_total_time={SECONDS}", "-timeout=60", "-max_len=4096", f"-artifact_prefix={tmp_path}/"]
     process = subprocess.run(
         [sys.executable, "-m", "tests.integration.parsers.fuzz", name, *options],
-        cwd=ROOT, capture_output=True, text=True, timeout=60 + 2 * int(SECONDS), check=False,
+        cwd=ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert process.returncode == 0, f"{[str(path) for path in tmp_path.iterdir()]}\n{process.stderr[-3000:]}"
     assert "DONE" in process.stderr
