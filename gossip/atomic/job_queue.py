@@ -75,8 +75,16 @@ class JobQueue:
         return True
 
     def end_group(self, group: Group, unfinished: Collection[Job]) -> None:
-        """Frees the keys of a group that has ended, and puts its unfinished jobs back in their places."""
+        """Frees the keys of a group that has ended, and puts its unfinished jobs back in their places.
+
+        Restarts the timeout of each job whose previous job has run in the group.
+        """
         self._running_keys -= group.keys
+        # A job's timeout may have begun in a refused group, whose jobs now run one by one.
+        have_run = {job for job in group.jobs if job.has_run}
+        for job in self.jobs:
+            if job.previous in have_run:
+                job.deadline = math.inf
         if unfinished:  # not at the head, where jobs that have just found a hot key would keep passing the older ones
             self.jobs = sorted([*self.jobs, *unfinished], key=attrgetter("arrival"))
 

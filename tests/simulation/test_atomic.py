@@ -11,7 +11,7 @@ from gossip.atomic import messages
 from gossip.atomic.coordinator import Coordinator
 from gossip.atomic.deltas import MIN_BASE_BYTES
 from gossip.atomic.errors import KeysBusy, NoMajority, OutOfTime
-from gossip.atomic.reservations import Reservations
+from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
 from gossip.store.draft import Draft
 from gossip.store.entries.attributes import PERSISTENT
@@ -274,6 +274,34 @@ def test_commands_on_a_hot_key_share_their_turn(seed):
     assert {outcome.is_acked for outcome in done} == {True}
     assert len({outcome.result for outcome in done}) == len(done) > 3000
     assert max(outcome.seconds for outcome in done) < 0.3
+
+
+LOCKS = [b"lock:%d" % number for number in range(100)]
+
+
+def take_locks(node, wait):
+    return node.pipeline([([key], partial(set_if_absent, key)) for key in LOCKS], wait, is_script=True)
+
+
+def test_command_does_not_time_out_behind_its_own_pipeline():
+    """A peer refuses the pipeline's group, so its commands run one by one, for longer than their timeout."""
+    world = World(seed=1)
+    first, peer, _ = world.nodes.values()
+    world.run(2)
+    world.run_seconds = lambda: 0.05
+    peer.reservations.reserve(LOCKS[:1], Holder(node_id=7, command_id=1, ballot=1))
+    outcomes = take_locks(first, "all")
+    world.run(20)
+    assert [outcome.error or outcome.result for outcome in outcomes] == [True] * 100
+
+
+def test_pipeline_without_a_majority_fails_within_one_timeout():
+    world = World(seed=1)
+    world.run(2)
+    world.partition([lone := world.pick()])
+    outcomes = take_locks(lone, "majority")
+    world.run(5)
+    assert [type(outcome.error) for outcome in outcomes] == [NoMajority] * 100
 
 
 def race_in_partition(wait):
