@@ -8,7 +8,7 @@ import random
 import socket
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import suppress
 
 import pytest
@@ -55,8 +55,9 @@ class Pod:
         race, client = self.race, self.connect()
         with suppress(OSError), client.stream:
             while not self.is_stopping:
-                time.sleep(ROUND_SECONDS - time.time() % ROUND_SECONDS)
-                number = int(time.time() / ROUND_SECONDS)
+                number = race.enter_next_round(self.host)
+                if len(race.entrants[number]) < 2:  # on a slow machine, the other pods are still in an earlier round
+                    continue
                 job, key, field = f"job:{number}", f"hash:{number // ROUNDS_PER_HASH}", f"{next(race.numbers)}"
                 won, added = client.ask("SET", job, self.host, "NX", "EX", 3600), client.ask("HSET", key, field, "x")
                 if "" in (won, added):  # the node was killed
@@ -77,6 +78,8 @@ class Race:
         self.network, self.environ, self._operations, self.has_counter = network, environ, operations, has_counter
         self.numbers, self._hosts = itertools.count(), itertools.cycle(range(HOSTS))
         self.replies, self.increments, self.pods = [], [], []
+        self.entrants = defaultdict(set)
+        """The hosts that have waited for the start of a round, by the round's number."""
 
     def start(self):
         self.network.dns.run(hosts=self.network.records(*range(PODS)), ttl=5)
@@ -86,6 +89,13 @@ class Race:
             pod.wait_until_ready()
         for pod in self.pods:
             pod.thread.start()
+
+    def enter_next_round(self, host):
+        """Waits for the start of the next round, and returns its number."""
+        number = int(time.monotonic() / ROUND_SECONDS) + 1
+        self.entrants[number].add(host)
+        time.sleep(max(0, number * ROUND_SECONDS - time.monotonic()))
+        return number
 
     @property
     def is_over(self):
