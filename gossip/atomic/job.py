@@ -50,7 +50,7 @@ class Job:
     arrival: int = 0
     """The job's place in the order in which jobs have entered the queue."""
     deadline: MonotonicSeconds = math.inf
-    """The deadline for the reservation, counted from when `previous` stops blocking the job."""
+    """The deadline for the reservation, counted from when the job joins a group or `previous` stops blocking it."""
     failure: type[AtomicFailed] = KeysBusy
     """The error that the job gets at its deadline."""
     refusals: int = 0

@@ -77,10 +77,10 @@ class JobQueue:
     def end_group(self, group: Group, unfinished: Collection[Job]) -> None:
         """Frees the keys of a group that has ended, and puts its unfinished jobs back in their places.
 
-        Restarts the timeout of each job whose previous job has run in the group.
+        Restarts the timeout of each queued job whose previous job has run in the group.
         """
         self._running_keys -= group.keys
-        # A job's timeout may have begun in a refused group, whose jobs now run one by one.
+        # A group's timeouts start together. After refusals, its jobs run one by one, and the last would time out.
         have_run = {job for job in group.jobs if job.has_run}
         for job in self.jobs:
             if job.previous in have_run:

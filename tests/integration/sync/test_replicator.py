@@ -231,7 +231,7 @@ def test_queue_of_a_peer_that_reads_nothing_is_bounded(monkeypatch):
     monkeypatch.setattr("gossip.sync.push.group_commit.RETRY_SECONDS", 60)  # a retry would be dropped and counted, too
     hung = TinyServer(lambda _: hung.over.wait())
     with hung, peer_ports(1) as ([healthy], _), Writer([hung.address, healthy]) as node:
-        with node.store.outbox.withholding([b"k"]):  # a key that is claimed late would get a background push, too
+        with node.store.outbox.withholding([b"k"]):  # a background push would be dropped and counted, too
             for _ in range(18):
                 assert node.write(value=bytes(2**20), wanted="1") == (1, True)
         assert node.metrics.own_pushes_dropped.total == 2
