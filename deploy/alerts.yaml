@@ -66,9 +66,14 @@ groups:
         # A network policy leaves open connections alone, so replication may work until the next rollout. But each
         # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
         # A mesh's proxy in the pod accepts each connection, so there the request times out: `exchange failed`.
+        # Requests to throttled pods time out in a healthy rollout, too, so timeouts count only while no sync succeeds.
         expr: |
           sum without (kind) (
-            increase(gossipcar_faults_total{kind=~"peer not reachable|unexpected answer|exchange failed"}[2m])
+            increase(gossipcar_faults_total{kind=~"peer not reachable|unexpected answer"}[2m])
+              or (
+                increase(gossipcar_faults_total{kind="exchange failed"}[2m])
+                  and ignoring (kind) gossipcar_last_exchange_age_seconds > 30
+              )
           ) > 10
             or up{instance=~".+:4674[78]"} == 0
             or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])

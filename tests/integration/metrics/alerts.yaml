@@ -210,6 +210,9 @@ tests:
       - {series: 'gossipcar_faults_total{instance="blocked", kind="peer not reachable"}', values: _x10 30+60x20}
       - {series: 'gossipcar_faults_total{instance="denied", kind="unexpected answer"}', values: _x10 30+60x20}
       - {series: 'gossipcar_faults_total{instance="meshed", kind="exchange failed"}', values: _x10 10+20x20}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="meshed"}', values: 1x9 30+60x20}
+      - {series: 'gossipcar_faults_total{instance="throttled", kind="exchange failed"}', values: _x10 10+20x20}
+      - {series: 'gossipcar_last_exchange_age_seconds{instance="throttled"}', values: 1x9 20 45 8 40 15x16}
       - {series: 'gossipcar_faults_total{instance="hung once", kind="exchange failed"}', values: 0x9 20x20}
       - {series: 'gossipcar_faults_total{instance="crash", kind="peer not reachable"}', values: 0x9 20x20}
       - {series: 'up{job="pods", instance="10.0.0.1:4000"}', values: 1x9 0x20}
