@@ -9,4 +9,4 @@ Three files are the core, and the place to start reading:
 `node.py` puts them together. `docs/architecture.md` describes the other packages.
 """
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"

@@ -2,4 +2,4 @@ apiVersion: v2
 name: gossipcar
 description: Templates for the Gossipcar sidecar and its headless Service. docs/helm.md shows how to include them.
 type: library
-version: 0.10.0
+version: 0.11.0
