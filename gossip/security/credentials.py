@@ -24,6 +24,7 @@ from gossip.config.settings import SettingError, Settings
 from gossip.security.expiry import Expiry, find_expiries
 from gossip.security.secret_files import UnusableFile, check_exists, describe_error, read_secrets, read_tokens
 from gossip.security.signing import Signer
+from gossip.security.tls_context import new_context
 from gossip.security.x509 import Certificate, find_chain, read_certificates
 
 CHECK_SECONDS = 1.0
@@ -141,7 +142,7 @@ class Certificates(ReloadingValue[_Tls]):
 
     def _context(self, protocol: int) -> ssl.SSLContext:
         cert, key, authority = self._paths
-        context = ssl.SSLContext(protocol)
+        context = new_context(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED

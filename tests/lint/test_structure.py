@@ -205,3 +205,8 @@ def test_no_test_module_imports_another() -> None:
 def test_each_folder_of_unit_tests_has_the_name_of_a_package() -> None:
     folders = {path.parent.relative_to(ROOT / "tests/unit") for path in (ROOT / "tests/unit").rglob("test_*.py")}
     assert [folder for folder in folders if not (ROOT / "gossip" / folder / "__init__.py").exists()] == []
+
+
+def test_one_module_creates_all_tls_contexts() -> None:
+    creators = [path for path in SOURCES if re.search(r"(SSLContext|create_default_context)\(", path.read_text())]
+    assert [*map(module_of, creators)] == ["gossip.security.tls_context"]

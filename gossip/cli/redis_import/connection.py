@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from gossip.cli import WrongUsage
 from gossip.cli.redis_import import SourceError, SourceNotReachable
 from gossip.cli.redis_import.url import AUTH_VARIABLE, RedisUrl, Tls
+from gossip.security.tls_context import new_context
 
 Command = Sequence[bytes | str | int]
 
@@ -212,7 +213,7 @@ def _pipelines(commands: Sequence[Command]) -> Iterator[tuple[int, bytearray]]:
 def _tls_context(tls: Tls) -> ssl.SSLContext:
     """Raises WrongUsage if a file can't be used."""
     # Unlike `create_default_context` in Python 3.13, this accepts the private CAs that `redis-cli` accepts.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = tls.checks_hostname
     context.verify_mode = ssl.CERT_REQUIRED if tls.verifies else ssl.CERT_NONE
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from gossip.bounded import BoundedDict
 from gossip.parsing.address import Address
+from gossip.security.tls_context import new_context
 from gossip.sync.wire.faults import error_fault
 from gossip.sync.wire.messages import HandshakeTimedOut, PeerDead, PeerNoResponse, PeerUnreachable
 
@@ -116,7 +117,7 @@ def _fault_of(error: OSError | UnicodeError) -> type[PeerUnreachable]:
 
 def speaks_tls(address: Address, timeout: float) -> bool:
     """Returns whether a TLS handshake with `address` succeeds. No data is sent, so the certificate isn't verified."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = new_context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
         with socket.create_connection(address, timeout) as plain, context.wrap_socket(plain):
