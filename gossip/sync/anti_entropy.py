@@ -110,7 +110,7 @@ class AntiEntropy:
     def begin(self, leaving: bool = False) -> Sync:
         """Returns a new sync, which runs until both nodes are in sync or it makes no progress.
 
-        A `leaving` node may run out of time, so its sync sends the node's most recent writes first.
+        A `leaving` node may run out of time, so its sync sends a ready peer the node's most recent writes first.
         """
         result = SyncResult()
         return Sync(self._hand_off(result) if leaving else self._sync(result), result)
@@ -127,12 +127,15 @@ class AntiEntropy:
             self.staleness.on_in_sync(result.peer.sync_window, started)
 
     def _hand_off(self, result: SyncResult) -> Generator[Message, Message, None]:
-        """Yields the requests of a leaving node: a ping, its recent writes unless the peer is in sync, then a full
-        sync."""
+        """Yields the requests of a leaving node: a ping, its recent writes, then a full sync.
+
+        A peer that is copying the map gets only the sync. A copy is fastest while whole subtrees are missing, and the
+        recent writes would put a key into most of them.
+        """
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
         answer = yield self.ping_message()
         in_sync = answer.sender.fingerprint == self._store.fingerprint()
-        while recent and not in_sync:
+        while recent and not (in_sync or answer.sender.is_copying):
             message = self.push_message(recent)
             answer = yield message
             result.sent += len(message.entries)

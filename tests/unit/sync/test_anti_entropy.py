@@ -1,16 +1,20 @@
 """Exchanges between two stores, with each message encoded and decoded."""
 
+import random
 from collections import deque
 from zlib import crc32
 
 import pytest
 
 from gossip.clock import MICROS
+from gossip.parsing.address import Address
 from gossip.store.counters.pn_counter import COUNTER, shard_key_of
 from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
+from gossip.sync.bootstrap.phases import Bootstrap
+from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
     EvictionWatermark,
@@ -283,6 +287,19 @@ def test_leaving_node_sends_its_latest_writes_first() -> None:
     for _ in range(3):  # the first request is a ping
         exchange.receive(send(exchange.message))
     assert all(there.get_stored(b"late%d" % number) for number in range(20, 30))
+
+
+def test_leaving_node_sends_a_copying_peer_whole_subtrees_without_comparing_their_keys() -> None:
+    here, there = filled(1, 500), make_store(2)
+    here.recent_writes = lambda: [key for key, _ in here.items()][::10]
+    copying = Bootstrap(Membership(lambda: [Address("here", 1)], (), random.Random(1)))
+    send, compared = over_the_wire(make_anti_entropy(there, bootstrap=copying)), 0
+    exchange = make_anti_entropy(here).begin(leaving=True)
+    while exchange.message:
+        answer = send(exchange.message)
+        compared += sum(len(digest.keys) for digest in (*exchange.message.key_digests, *answer.key_digests))
+        exchange.receive(answer)
+    assert (there.key_count, compared) == (500, 0)
 
 
 @pytest.mark.slow
