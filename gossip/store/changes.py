@@ -140,8 +140,13 @@ class Changes:
         """Number of active trackers."""
         return len(self._trackers.active)
 
+    @property
+    def trackers_are_crowded(self) -> bool:
+        """Whether the active trackers take over half of their memory."""
+        return self._trackers.are_crowded
+
     def is_tracking(self, tracker: Tracker) -> bool:
-        """Returns False if the tracker has missed changes, because it grew too large or the log was reset."""
+        """Returns False if the tracker has missed changes, because memory ran out or the log was reset."""
         return tracker in self._trackers.active
 
     def take_tracked(self, tracker: Tracker) -> tuple[int, Iterator[tuple[bytes, Write]]]:

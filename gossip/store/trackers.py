@@ -11,7 +11,7 @@ from gossip.clock import UnixMicros
 from gossip.store.entries.entry import Entry, write_of
 
 MAX_TRACKED_BYTES = 8 * 2**20
-"""Memory limit of all trackers together. Beyond it, the largest tracker is dropped."""
+"""Memory limit of all trackers together. Beyond it, trackers are dropped."""
 
 _KEY_OVERHEAD = 250
 """Estimated bytes of memory that a tracked key takes besides its length."""
@@ -33,18 +33,23 @@ class Trackers:
     """The trackers of a store. Methods need the store's lock held."""
 
     def __init__(self) -> None:
-        self.active: set[Tracker] = set()
-        """The trackers that have missed no change."""
+        self.active: dict[Tracker, None] = {}
+        """The trackers that have missed no change, oldest first."""
         self._bytes = 0
+
+    @property
+    def are_crowded(self) -> bool:
+        """Whether the trackers take over half of their memory."""
+        return self._bytes > MAX_TRACKED_BYTES / 2
 
     def add(self, tracker: Tracker) -> None:
         """Has a new tracker follow the changes from now on."""
-        self.active.add(tracker)
+        self.active[tracker] = None
 
     def drop(self, *trackers: Tracker) -> None:
         """Ends trackers, and frees their memory. A tracker may be dropped twice."""
         for tracker in trackers:
-            self.active.discard(tracker)
+            self.active.pop(tracker, None)
             tracker.changed.clear()
             self._grow(tracker, -tracker.memory_bytes)
 
@@ -56,7 +61,15 @@ class Trackers:
                     self._grow(tracker, _KEY_OVERHEAD + len(key))
                 tracker.changed[key] = write_of(entry)
         while self._bytes > MAX_TRACKED_BYTES:
-            self.drop(max(self.active, key=lambda tracker: tracker.memory_bytes))
+            self.drop(self._victim())
+
+    def _victim(self) -> Tracker:
+        """Returns the newest tracker that has at least half the average size.
+
+        Older snapshots are closer to their end, and dropping a small tracker would free too little.
+        """
+        average = self._bytes / len(self.active)
+        return next(tracker for tracker in reversed(self.active) if tracker.memory_bytes >= average / 2)
 
     def pop(self, tracker: Tracker) -> tuple[bytes, Write]:
         """Removes the key that has waited longest in a tracker. Returns it with its latest change."""

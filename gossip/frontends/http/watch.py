@@ -23,6 +23,7 @@ MAX_POLL_SECONDS = 300.0
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 _INDEX_POLL_SECONDS = 0.01
+_ROOM_POLL_SECONDS = 0.1
 
 _FILTER_BYTES = 120
 """Estimated memory overhead in bytes of one watched key or prefix, in addition to its length."""
@@ -129,8 +130,11 @@ class ValuesWatcher(Watcher):
         if self._has_had_slice:  # the streaming thread turns to other streams only after an empty chunk
             self._has_had_slice = False
             return b"", 0
-        if self._snapshot is None or self._snapshot.is_lost:
+        if self._snapshot and self._snapshot.is_lost:
+            if self._services.store.changes.trackers_are_crowded:
+                return b"", _ROOM_POLL_SECONDS  # a new snapshot would be lost, too, and slow the others down
             self._end_snapshot()
+        if self._snapshot is None:
             self._snapshot = Snapshot(self._services, self._filter)
         encoded, self.last = self._snapshot.next_slice(), self._snapshot.synced_at
         if self.last is not None:

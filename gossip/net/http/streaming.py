@@ -315,8 +315,14 @@ class Streamer:
                 if collected or now >= stream.feed.deadline:
                     self._send(stream, now)
             elif now >= stream.last_progress + self._timeout:
-                log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
-                self._disconnect(stream)
+                self._disconnect_if_stalled(stream, now)
+
+    def _disconnect_if_stalled(self, stream: Stream, now: float) -> None:
+        # Linux reports a socket as writable only when a third of its buffer is free, so only a send shows progress.
+        self._send(stream, now)
+        if stream.unsent and stream.last_progress < now:
+            log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
+            self._disconnect(stream)
 
     def _wake_overdue(self, now: float) -> None:
         self._awake.update((stream, None) for stream in self._streams if now >= stream.feed.deadline)

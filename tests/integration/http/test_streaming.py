@@ -2,6 +2,7 @@
 
 import time
 
+from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.net.http.feeds import FakeFeed, receive_until, streaming
 from tests.unit.net.http.serving import GET, LAST_GET, connect
@@ -27,10 +28,11 @@ def test_client_that_reads_slowly_but_steadily_gets_everything() -> None:
     received = b""
     with streaming(FakeFeed(bytes(2**24), ends=True), timeout=2) as made, connect(made.server) as client:
         client.sendall(LAST_GET)
-        while chunk := client.recv(2**18):
-            received += chunk
-            # The loop sleeps at least 64 times, so reading the whole response takes longer than the timeout.
-            time.sleep(0.05)
+        # This lasts over two timeouts, and frees too little of the send buffer to make the socket writable.
+        for _ in range(25):
+            received += client.recv(2**16)
+            time.sleep(0.2)
+        received += receive_all(client)
     assert received.partition(b"\r\n\r\n")[2] == b"1000000\r\n" + bytes(2**24) + b"\r\n0\r\n\r\n"
 
 

@@ -159,6 +159,23 @@ def test_only_the_reader_with_too_many_changed_keys_starts_again(api, monkeypatc
     assert quiet.read() == "a2=v a3=v a4=v a1=v synced"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("streams", "events_per_write"), [(32, 20), (8, 4)])
+def test_streams_that_exceed_the_limit_together_all_reach_synced(api, monkeypatch, streams, events_per_write):
+    monkeypatch.setattr("gossip.store.trackers.MAX_TRACKED_BYTES", 10_000)  # 39 keys
+    monkeypatch.setattr("gossip.store.changes.MAX_CHANGES", 10_000)
+    keys = [f"c{number}" for number in range(60)]
+    api.put_all(*keys)
+    readers, events = [Reader(api, "prefix=c") for _ in range(streams)], 0
+    while waiting := [reader for reader in readers if reader.copy is None]:
+        assert events < 10 * 60 * streams, f"{len(waiting)} streams are not synced"
+        for _ in filter(Reader.step, waiting):
+            events += 1
+            if events % events_per_write == 0:
+                api.put_all(keys[events // events_per_write % 60])
+    assert {len(reader.copy) for reader in readers} == {60}
+
+
 def test_values_start_again_when_the_node_drops_its_map(api):
     reader = Reader(api)
     reader.read(3)
