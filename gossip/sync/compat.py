@@ -12,6 +12,7 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | vote on atomic commands | 0.6 | counts the peer's ack as a yes |
 | rebuild values from deltas | 0.9 | sends it the whole values of each commit |
 | restrain itself while it copies the map | 0.10 | ignores its watermarks meanwhile (`bootstrap/restraint.py`) |
+| name its pod to another cluster | 0.11 | goes by the names in its `/peers` (`bootstrap/renames.py`) |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
 change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained

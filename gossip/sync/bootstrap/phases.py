@@ -3,7 +3,7 @@
 | phase | the node | next phase |
 | --- | --- | --- |
 | COPYING | syncs with its peers (`copying.py`) | JOINING, once it has the map or has given up |
-| JOINING | makes its peers' writes wait for it (`joining.py`) | READY |
+| JOINING | makes its peers' writes wait for it (`joining.py`) | READY, unless its cluster was renamed (`renames.py`) |
 | READY | serves reads | COPYING, if it finds that it is stale (`gossip.sync.staleness`) |
 
 Invariant: only `advance` and `restart` change the phase. Events record, and questions change nothing. The gossip thread
@@ -20,6 +20,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
 from gossip.sync.bootstrap.copying import Copy, shortfall_of
 from gossip.sync.bootstrap.joining import Join, Sources
+from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
 from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.peers.discovery import AnyDiscovery
@@ -63,6 +64,7 @@ class Bootstrap:
         on_copied: Callable[[], object] = lambda: None,
         strict: bool = False,
         restraint: Restraint | None = None,
+        renames: RenameGuard | None = None,
     ) -> None:
         """`on_copied` is called at the end of each copy, before any client reads. `strict` is BOOTSTRAP_POLICY."""
         self._peers = peers
@@ -71,6 +73,8 @@ class Bootstrap:
         self._on_copied = on_copied
         self._strict = strict
         self._restraint = restraint
+        self._renames = renames
+        """None once the node has been ready, because only a new pod can stall a rollout."""
         self._lock = threading.RLock()
         self.round_is_due = threading.Event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
@@ -96,8 +100,10 @@ class Bootstrap:
             return next(iter(self._copy.shortfalls.values()), None)
 
     def is_map_elsewhere(self) -> bool:
-        """Returns whether this node is still copying, while a running peer has the map."""
+        """Returns whether this node still waits for the map, while a running peer has it."""
         with self._lock:
+            if self._renames and self._renames.sees_map():
+                return True
             return self.phase is Phase.COPYING and self._copy.sees_map()
 
     def is_searching(self) -> bool:
@@ -131,6 +137,9 @@ class Bootstrap:
     @property
     def _is_too_small(self) -> bool:
         return bool(self._restraint and self._restraint.is_too_small)
+
+    def _rename_reason(self) -> str | None:
+        return self._renames.wait_reason() if self._renames else None
 
     def _is_source(self, peer: NodeMeta, is_strict: bool) -> bool:
         """Returns whether a sync with `peer` may end the copy: not if it is incomplete, and a better map may exist."""
@@ -180,7 +189,7 @@ class Bootstrap:
     def _advance_join(self) -> None:
         if reason := self._join.awaits_discovery():
             self._join.restart_timer()
-        if reason := reason or self._join.awaits_peers():
+        if reason := reason or self._join.awaits_peers() or self._rename_reason():
             self.not_ready_reason = reason
         else:
             self._gave_up_because = self._gave_up_because or self._join.shortfall()
@@ -201,6 +210,9 @@ class Bootstrap:
         self.phase = Phase.JOINING
 
     def _turn_ready(self) -> None:
+        if self._renames:
+            self._copy.shortfalls |= self._renames.shortfalls()
+            self._renames = None
         self.phase, self.not_ready_reason = Phase.READY, None
         self.reads.set_ready(True)
         if cause := (self._logged_reason and self._gave_up_because) or self.incomplete_reason:
@@ -211,7 +223,8 @@ class Bootstrap:
     def _log_wait(self) -> None:
         reason = self.not_ready_reason
         if reason and reason != self._logged_reason and self._now() - self._began >= REPORT_SECONDS:
-            if self.phase is Phase.COPYING and reason.endswith(STRICT):  # the wait has no limit
+            is_unlimited = reason.endswith(STRICT) and (self.phase is Phase.COPYING or self.is_map_elsewhere())
+            if is_unlimited:
                 log.warning("not ready yet", extra={"because": reason})
             else:
                 log.info("not ready yet", extra={"because": reason})
@@ -238,6 +251,11 @@ class Bootstrap:
             if fits and self._is_source(answer.sender, is_strict=True):
                 self._restraint.end()
         return True
+
+    def check_renames(self) -> None:
+        """Asks the nodes of other clusters whether they have this application's map. Blocks."""
+        if renames := self._renames:
+            renames.check()
 
     def on_sync(self, address: Address, result: SyncResult) -> None:
         """Records a sync that this node began, and in which the peer answered each request."""

@@ -52,7 +52,8 @@ class BootstrapRounds:
             # One more sync fetches the writes that were acked before the peers knew of this node.
             if address and result:
                 result = self._syncer.sync(address, timeout)
-            bootstrap.advance()
+        bootstrap.check_renames()
+        bootstrap.advance()
         return result
 
     def _on_fault(self, address: Address, fault: PeerFault) -> None:

@@ -139,6 +139,11 @@ class Member(NamedTuple):
         return self.state is State.UNREACHABLE or (self.state is State.REJECTED and not self.refusal)
 
     @property
+    def is_of_other_cluster(self) -> bool:
+        """Whether the address is in the state LEFT because a node of another cluster has answered there."""
+        return self.state is State.LEFT and self.leaver_id is None
+
+    @property
     def is_dead_or_left(self) -> bool:
         """Whether the latest evidence shows that no node of this cluster runs at the address."""
         return self.state in (State.DEAD, State.LEFT)

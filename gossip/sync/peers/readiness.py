@@ -2,16 +2,19 @@
 and its answer fits into one packet. So it may answer although each sync fails."""
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from hashlib import sha256
+from typing import NamedTuple
+from urllib.parse import unquote
 
 from gossip.config.settings import DEFAULT_HEALTH_PORT, Settings
 from gossip.parsing.address import Address
 from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.faults import BUSY
 from gossip.sync.wire.http_heads import MAX_ERROR_BYTES
-from gossip.sync.wire.messages import OTHER_CLUSTER, PeerFault
+from gossip.sync.wire.messages import MESSAGE_BUDGET, OTHER_CLUSTER, PeerDead, PeerFault
 from gossip.sync.wire.pool import get
 
 STOPPING = "this node is stopping"
@@ -29,7 +32,11 @@ SMALL_MESSAGES_ONLY = "only small messages pass, and large ones time out; check 
 CLUSTER_HEADER = "Gossip-Cluster"
 """The request header with the asking node's `cluster_hash`. Since release 0.10, another cluster's node answers 403."""
 
+_PEER_NAME = re.compile(r'"name": "([^"]+)"')
+"""Finds the pods' names in `/peers` of release 0.10."""
+
 _TIMEOUT_SECONDS = 0.5
+_FAILURES = (PeerFault, OSError, ValueError)
 
 
 class Readiness(Enum):
@@ -42,6 +49,16 @@ class Readiness(Enum):
     """No node has answered."""
 
 
+class ForeignMap(NamedTuple):
+    """Whether the node at an address has the map of another cluster, and which pods share that map."""
+
+    exists: bool
+    pod: str = ""
+    """The name of the node's pod. Release 0.10 doesn't tell it."""
+    peers: Sequence[str] = ()
+    """Without `pod`: the names of the node's peers."""
+
+
 def cluster_hash(name: str) -> str:
     """Returns a cluster's name in a form that fits into a header."""
     return sha256(name.encode()).hexdigest()
@@ -49,17 +66,61 @@ def cluster_hash(name: str) -> str:
 
 def ask_readiness(settings: Settings, peer: Address) -> Readiness:
     """Returns what the node at `peer` says, on its peer port or, with TLS, on its health port. Blocks for up to 2 s."""
-    addresses, header = [peer], f"{CLUSTER_HEADER}: {cluster_hash(settings.cluster_name)}\r\n"
-    if peer.port == settings.default_peer_port:  # otherwise nodes may share a host, and the health port be another's
-        addresses.append(peer._replace(port=settings.health_port or DEFAULT_HEALTH_PORT))
-    for address in addresses:
-        with suppress(PeerFault, OSError, ValueError):
-            head, body = get(Dialer(), address, "/readyz", _TIMEOUT_SECONDS, MAX_ERROR_BYTES, header)
-            text = body.decode(errors="replace")
-            if head.has_node_text and head.status == 403 and text.startswith(OTHER_CLUSTER):
-                return Readiness.OTHER_CLUSTER
-            if head.has_node_text and (head.status == 200 or text.startswith((STOPPING, COPIED))):
-                return Readiness.HAS_MAP
-            if head.has_node_text and head.status == 503 and _STARTING.search(text) and BUSY not in text:
-                return Readiness.STARTING
+    for address in _plain_addresses(settings, peer):
+        with suppress(*_FAILURES):
+            readiness, _ = _ask(Dialer(), address, settings.cluster_name)
+            if readiness is not Readiness.UNKNOWN:
+                return readiness
+    return Readiness.UNKNOWN
+
+
+def ask_foreign_map(settings: Settings, dialer: Dialer, peer: Address) -> ForeignMap | None:
+    """Returns whether a node at `peer` has another cluster's map, and whose; None if it doesn't tell. Blocks."""
+    routes = [(dialer, peer)] if dialer.uses_tls else []  # a policy may close the health port
+    routes += [(Dialer(), address) for address in _plain_addresses(settings, peer)]
+    for route_dialer, address in routes:
+        try:
+            if found := _ask_foreign_map(route_dialer, address, settings.cluster_name):
+                return found
+        except _FAILURES as error:
+            if isinstance(error, PeerDead) and address == peer:
+                return ForeignMap(exists=False)
+    return None
+
+
+def _plain_addresses(settings: Settings, peer: Address) -> list[Address]:
+    """Returns the addresses at which the node at `peer` may answer without TLS."""
+    if peer.port != settings.default_peer_port:  # nodes may share a host, and the health port be another's
+        return [peer]
+    return [peer, peer._replace(port=settings.health_port or DEFAULT_HEALTH_PORT)]
+
+
+def _ask_foreign_map(dialer: Dialer, address: Address, own_cluster: str) -> ForeignMap | None:
+    for_this_cluster, pod = _ask(dialer, address, own_cluster)
+    for_its_cluster, _ = _ask(dialer, address, cluster=None)
+    if Readiness.UNKNOWN in (for_this_cluster, for_its_cluster):
+        return None
+    if for_this_cluster is not Readiness.OTHER_CLUSTER or for_its_cluster is not Readiness.HAS_MAP:
+        return ForeignMap(exists=False)
+    if pod:
+        return ForeignMap(exists=True, pod=pod)
+    head, body = get(dialer, address, "/peers", _TIMEOUT_SECONDS, MESSAGE_BUDGET)
+    return ForeignMap(exists=True, peers=_PEER_NAME.findall(body.decode())) if head.status == 200 else None
+
+
+def _ask(dialer: Dialer, address: Address, cluster: str | None) -> tuple[Readiness, str]:
+    """Returns the readiness that a node of `cluster` is told, and the pod's name if it is told. Raises `_FAILURES`."""
+    header = f"{CLUSTER_HEADER}: {cluster_hash(cluster)}\r\n" if cluster else ""
+    head, body = get(dialer, address, "/readyz", _TIMEOUT_SECONDS, MAX_ERROR_BYTES, header)
+    readiness = _readiness_of(head.status, body.decode(errors="replace")) if head.has_node_text else Readiness.UNKNOWN
+    return readiness, unquote(head.pod)
+
+
+def _readiness_of(status: int, text: str) -> Readiness:
+    if status == 403 and text.startswith(OTHER_CLUSTER):
+        return Readiness.OTHER_CLUSTER
+    if status == 200 or text.startswith((STOPPING, COPIED)):
+        return Readiness.HAS_MAP
+    if status == 503 and _STARTING.search(text) and BUSY not in text:
+        return Readiness.STARTING
     return Readiness.UNKNOWN

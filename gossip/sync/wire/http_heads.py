@@ -14,6 +14,9 @@ CLAIM_HEADER = "Gossip-Sender"
 """The request header with the sender's IP address and a token, which the receiver uses to verify that the sender is a
 peer at that address (see `gossip.sync.peers.admission`)."""
 
+POD_HEADER = "Gossip-Pod"
+"""The response header with which a readiness check tells a node of another cluster its MY_POD_NAME, percent-encoded."""
+
 MAX_ERROR_BYTES = 300
 """Maximum bytes that are read of the text of a peer's error response."""
 
@@ -41,6 +44,8 @@ class ResponseHead(NamedTuple):
     """The value of the signature header; empty if there is none."""
     content_type: str = ""
     """The Content-Type; empty if there is none, or it is that of a message."""
+    pod: str = ""
+    """The value of `POD_HEADER`; empty if there is none."""
 
     @property
     def has_node_text(self) -> bool:
@@ -124,6 +129,7 @@ def _parse_any_head(head: str) -> ResponseHead:
         accepts_compression=CONTENT_ENCODING in headers.get("accept-encoding", ""),
         signature=headers.get(SIGNATURE_HEADER.lower(), ""),
         content_type="" if content_type.startswith(CONTENT_TYPE) else content_type,
+        pod=headers.get(POD_HEADER.lower(), ""),
     )
 
 

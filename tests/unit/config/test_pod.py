@@ -2,6 +2,7 @@
 
 import pytest
 
+from gossip.config.pod import workload_of
 from gossip.config.settings import load_settings
 
 POD = """\
@@ -34,3 +35,22 @@ def test_own_address_defaults_to_that_of_the_pod(hosts, environ, address, tmp_pa
     monkeypatch.setattr("gossip.config.pod.HOSTS_FILE", str(tmp_path / "hosts"))
     monkeypatch.setattr("socket.gethostname", lambda: "shop-0")
     assert load_settings({}, environ).my_pod_ip == address
+
+
+@pytest.mark.parametrize(
+    ("pod", "workload"),
+    [
+        ("shop-7d9f8b6c54-x2k4q", "Deployment shop"),
+        ("shop-worker-6c54bd9-24567", "Deployment shop-worker"),
+        ("a" * 47 + "-7d9f8b6c54x2k4q", "Deployment " + "a" * 47),
+        ("a" * 47 + "-7d9f8b6c5-x2k4q", "Deployment " + "a" * 47),
+        ("a" * 54 + "-7d9x2k4q", "Deployment " + "a" * 54),
+        ("a" * 58 + "x2k4q", "Deployment " + "a" * 58),
+        ("shop-2-10", "StatefulSet shop-2"),
+        ("shop-migrate-x2k4q", None),
+        ("shop-24567", None),
+        ("laptop", None),
+    ],
+)
+def test_name_of_a_pod_shows_its_workload(pod, workload):
+    assert workload_of(pod) == workload
