@@ -13,7 +13,7 @@ from tests.support.nodes import ROOT
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["bounded", "clock", "parsing", "threads"],
+    ["bounded", "clock", "pacing", "parsing", "threads"],
     ["observability", "client"],
     ["config"],
     ["container"],

@@ -21,13 +21,14 @@ from gossip.net.blocking import require_worker
 from gossip.net.http.backlog import SendQueue
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError, Response
+from gossip.pacing import Pacer, tokens_for
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 
-_BATCH_SECONDS = 0.005
-"""Minimum seconds between two socket writes to one pub/sub subscriber, so that a burst of messages is batched."""
+_PAUSE_SECONDS = 0.005
+"""Under a lasting load: seconds from one batch of a subscriber's messages to the next."""
 
 _NAME_BYTES = SUBSCRIPTION_BYTES + 100
 """Estimated memory overhead in bytes of one subscribed channel or pattern, in the broker and the HTTP stream."""
@@ -127,14 +128,13 @@ class Subscription:
         """Whether the streaming thread is already due to call `next_chunk`, so that a new message need not wake it."""
         self._keepalive_at = 0.0
         """When to send a keep-alive comment unless a message is sent earlier, in monotonic seconds."""
-        self._next_at = 0.0
-        """When the subscriber's next batch of pub/sub messages is due, in monotonic seconds."""
+        self._pacer = Pacer()
         self.ended = False
 
     @property
     def deadline(self) -> float:
         """When the next batch of messages, or else the next keep-alive comment, is due, in monotonic seconds."""
-        return self._next_at if self._is_awake else self._keepalive_at
+        return self._pacer.next_at if self._is_awake else self._keepalive_at
 
     def subscribe(self) -> None:
         """Registers the subscriptions with the broker. Raises TooManySubscriptions; `close` must be called even
@@ -154,7 +154,7 @@ class Subscription:
         """
         if not self._is_connected:
             return self._connect(now)
-        if now >= self._next_at:
+        if now >= self._pacer.next_at:
             # Mark this subscriber as needing a wake-up before reading its queue. A message that arrives after the read
             # then makes `_receive` wake the streaming thread, instead of going unnoticed.
             self._is_awake = False
@@ -166,9 +166,11 @@ class Subscription:
         chunk = self._backlog.take(self.queue) or (_KEEPALIVE if now >= self._keepalive_at else b"")
         if chunk:
             # If this chunk closely follows the previous one, more messages are likely. `_is_awake` then makes the
-            # streaming thread call `next_chunk` again after _BATCH_SECONDS, so that publishers need not wake it.
-            self._is_awake = now < self._next_at + _BATCH_SECONDS
-            self._keepalive_at, self._next_at = now + KEEPALIVE_SECONDS, now + _BATCH_SECONDS
+            # streaming thread call `next_chunk` again after the pause, so that publishers need not wake it.
+            self._is_awake = now < self._pacer.next_at + _PAUSE_SECONDS
+            self._keepalive_at = now + KEEPALIVE_SECONDS
+            self._pacer.pause(now, _PAUSE_SECONDS)
+            self._pacer.charge(now, tokens_for(self._backlog.queue_count))  # all subscribers may get the batch
         return chunk
 
     def _connect(self, now: float) -> bytes:

@@ -72,6 +72,11 @@ class Backlog:
         self._newest: dict[Hashable, _Event] = {}
         """The encoded forms of `_source` that some client has yet to get, by the function that encoded them."""
 
+    @property
+    def queue_count(self) -> int:
+        """Number of open send queues."""
+        return len(self._queues)
+
     def open(self, queue: SendQueue) -> None:
         """Registers a send queue, so that `add` accepts events for it."""
         with self._lock:

@@ -5,7 +5,7 @@
   behind it is.
 - Slow clients are dropped: a client that reads nothing for too long is disconnected. So are the slowest clients, if the
   unsent chunks of all streams exceed their limit.
-- Batching: updates are collected for a moment before they are sent, so that a burst of updates costs few sends.
+- Batching: a short burst of changes goes at once, and a lasting load in batches (`gossip.pacing`).
 - Bounded feeds: this module limits the memory for the keys and channels of all feeds, and `gossip.net.http.backlog`
   limits their send queues.
 """
@@ -25,9 +25,10 @@ from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
-from gossip.net.polling import MAX_SOCKETS, Waker
+from gossip.net.polling import MAX_SOCKETS, Waker, wake_after_turn
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
+from gossip.pacing import Pacer, tokens_for
 from gossip.threads import JOIN_SECONDS, join
 
 MAX_BACKLOG_BYTES = 32 * 2**20
@@ -37,8 +38,8 @@ _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
 """The memory limit for the watched keys and subscribed channels of all streams: bytes for each allowed stream, and the
 minimum total in bytes."""
 
-_BATCH_SECONDS = 0.02
-"""Seconds for which a key change or pub/sub message is held back, so that later ones are sent in the same batch."""
+_PAUSE_SECONDS = 0.02
+"""Under a lasting load: seconds for which a key's change is held back, so that later ones share its batch."""
 
 _LAST_CHUNK = b"0\r\n\r\n"
 _NEVER = float("inf")
@@ -208,7 +209,10 @@ class Streamer:
         """The streams whose feeds don't sleep. Only these cost time in each pass."""
         self._alarm_at = _NEVER
         """When to look for sleeping feeds that are due. No sleeping feed has an earlier deadline."""
-        self._collect_at = _NEVER
+        self._has_changes = False
+        """Whether `wake` was called since the last batch."""
+        self._pacer = Pacer()
+        self._chunks_sent = 0
 
     @property
     def alive(self) -> bool:
@@ -244,10 +248,11 @@ class Streamer:
         return StreamResponse(response, feed, partial(self._add, feed_bytes, queue))
 
     def wake(self) -> None:
-        """Tells the streaming thread to fetch new key changes or messages for its clients, after a short delay that
-        batches them. Does not block."""
-        self._collect_at = min(self._collect_at, time.monotonic() + _BATCH_SECONDS)
-        self._waker.wake()
+        """Tells the streaming thread to fetch new changes of keys, as soon as the pacer allows. Does not block."""
+        if not self._has_changes:
+            self._pacer.pause(time.monotonic(), _PAUSE_SECONDS)
+            self._has_changes = True
+        wake_after_turn(self._waker.wake)
 
     def reschedule(self) -> None:
         """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
@@ -300,9 +305,9 @@ class Streamer:
                 self._send(stream, now)
             else:
                 self._check_input(stream)
-        now = time.monotonic()
+        now, chunks_before = time.monotonic(), self._chunks_sent
         if collected := now >= self._collect_at:
-            self._collect_at = _NEVER
+            self._has_changes = False
             if self._streams:
                 self._collect()
         if now >= self._alarm_at:
@@ -316,6 +321,12 @@ class Streamer:
                     self._send(stream, now)
             elif now >= stream.last_progress + self._timeout:
                 self._disconnect_if_stalled(stream, now)
+        if collected:
+            self._pacer.charge(now, tokens_for(self._chunks_sent - chunks_before))
+
+    @property
+    def _collect_at(self) -> float:
+        return self._pacer.next_at if self._has_changes else _NEVER
 
     def _disconnect_if_stalled(self, stream: Stream, now: float) -> None:
         # Linux reports a socket as writable only when a third of its buffer is free, so only a send shows progress.
@@ -373,6 +384,7 @@ class Streamer:
                     # because the client may open a new stream at once.
                     self._uncount(stream)
                 stream.set_chunk(chunk, now)
+                self._chunks_sent += 1
             stream.register(self._selector)
         except OSError:
             self._disconnect(stream)

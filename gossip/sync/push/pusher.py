@@ -4,8 +4,8 @@ Invariants:
 
 - Best effort: pushing makes replication fast, not safe. So every queue is bounded; a push that doesn't fit is dropped
   and counted, and anti-entropy repairs it.
-- Batching: the first write is sent at once. Later writes are collected for 20 to 40 ms, so batches grow under load.
-  Only a bulk load is sent without pauses.
+- Batching: a short burst goes at once, and a lasting load in batches (`gossip.pacing`). Bursts need a direct push to
+  each peer, because relays would reorder them.
 - Publication order: no peer gets a publication before the earlier writes of this node. The connection to a peer is
   FIFO, but two broadcasts take different paths through the cluster. So the writes that may still be on their way travel
   in the same message as the publication, or, if they are too many, go straight to each peer before the publication is
@@ -20,9 +20,11 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from gossip.clock import MonotonicSeconds
 from gossip.observability.metrics import Metrics
+from gossip.pacing import Pacer
 from gossip.pubsub.bridge import Bridge
 from gossip.store.outbox import BATCH_KEYS, BULK_KEYS, GROUP_KEYS
 from gossip.store.store import Store
@@ -31,20 +33,31 @@ from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.broadcast import Broadcaster, Delivery
 from gossip.sync.push.group_commit import GroupCommit
-from gossip.sync.push.links import ACK_DELAY_SECONDS, MAX_LINKS, Links
+from gossip.sync.push.links import MAX_LINKS, Links
 from gossip.sync.wire.codec import entries_bytes
 from gossip.sync.wire.messages import MESSAGE_BUDGET, NO_RELAY, Message
 
-FIRST_WRITE_SECONDS = 0.001
-"""Seconds by which the first push after a quiet time is delayed. A worker thread wakes the replicator as soon as it has
-written. If its client waits for acks, it claims the key within this time, so that the value isn't sent twice."""
 
-WRITE_PAUSE, BATCH_PAUSE = 0.02, 0.04
-"""Seconds for which writes are collected after a push of one key, and of several. Larger batches cost less CPU."""
+class Pace(NamedTuple):
+    """The pause after a push, and the push's cost (`gossip.pacing`).
 
-PUBLICATION_PAUSE = 0.01
-"""Seconds from one push of pub/sub messages to the next, in which new messages are collected into a batch. Each batch
-occupies one of a fixed number of internal map keys for a while, so more frequent batches would use them all up."""
+    The tokens take longer to refill than the pause lasts, so that a lasting load gets no bursts.
+    """
+
+    pause_seconds: float
+    tokens: int
+
+
+ONE_KEY = Pace(0.02, tokens=1)
+SEVERAL_KEYS = Pace(0.04, tokens=2)
+BULK_LOAD = Pace(0.0, tokens=2)
+PUBLICATIONS = Pace(0.01, tokens=2)
+"""Each batch of publications occupies one of a few internal keys for a while. A faster pace would use them all up."""
+
+GATHER_SECONDS = 0.001
+"""Seconds by which a push waits for the rest of its request, in two cases. A worker thread needs them to claim the key
+of a write that waits for acks, or the value would be sent twice. And where relays rule bursts out, the next writes
+would wait for a whole pause."""
 
 ALONE_PAUSE = 0.1
 """Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
@@ -69,7 +82,8 @@ BULK_SECONDS = 2.0
 
 MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES = 16, 64 * 1024
 """Limits on the number and the bytes of broadcasts that wait for acks; at either, or at `BATCH_KEYS` entries, no
-further one starts. This node's own broadcasts and those that it relays are counted separately."""
+further one starts. Relayed broadcasts count separately. So do bursts, which would otherwise use the limits up sooner
+while one peer hangs."""
 
 MAX_QUEUED_RELAYS, MAX_QUEUED_RELAY_BYTES = 100, 4 * 2**20
 """Limits on peers' pushes that wait to be relayed: their number, and the bytes of memory for their keys. A single push
@@ -133,14 +147,15 @@ class Pusher:
         self.is_scheduled = False
         """Whether the replicator thread will look for new writes and pub/sub messages by itself, and needs no
         wake-up."""
-        self._push_at = 0.0
-        """When the next push may start, after the pause that batches writes, in seconds on the monotonic clock."""
-        self._defers_acks_until = 0.0
-        """Until when the replicator thread probably has deferred acks, in monotonic seconds. Waking it doesn't release
-        the GIL then, so the writing thread goes first without `FIRST_WRITE_SECONDS`."""
+        self._pacer = Pacer()
+        self._held_until: MonotonicSeconds = 0.0
+        """Until when pushes are pointless, because they are off, or no peer takes them."""
+        self._gather_until: MonotonicSeconds = 0.0
         self._bulk_until = 0.0
         self._own: set[_Broadcast] = set()
         """Broadcasts of this node's writes that wait for acks."""
+        self._bursts: set[_Broadcast] = set()
+        """The broadcasts in `_own` that began during a pause."""
         self._barrier: _Broadcast | None = None
         """The broadcast of earlier writes that must end before queued pub/sub messages are sent, to keep their
         order."""
@@ -172,6 +187,10 @@ class Pusher:
         self._metrics.pushes_dropped.add()
         return False
 
+    def gather(self) -> None:
+        """Delays the next push until `GATHER_SECONDS` from now. Thread-safe."""
+        self._gather_until = self._now() + GATHER_SECONDS
+
     def in_bulk_load(self) -> bool:
         """Returns whether this node or a peer probably has many more writes to push. Thread-safe."""
         return self._now() < self._bulk_until
@@ -183,7 +202,7 @@ class Pusher:
     @property
     def has_own_work(self) -> bool:
         """Whether writes or pub/sub messages of this node are still to be pushed, or wait for acks."""
-        return bool(self._own or self._barrier) or (self._has_unsent and self._push_at < math.inf)
+        return bool(self._own or self._barrier) or (self._has_unsent and self._held_until < math.inf)
 
     @property
     def has_relays(self) -> bool:
@@ -196,7 +215,7 @@ class Pusher:
 
     def drain(self) -> None:
         """Pushes all remaining writes without batching pauses from now on, because the node is stopping."""
-        self.is_draining, self.is_scheduled, self._push_at = True, True, 0.0
+        self.is_draining, self.is_scheduled, self._held_until = True, True, 0.0
 
     def step(self, now: float) -> float:
         """Starts the broadcasts that are due. Returns when to call this again, unless an ack or a write comes first.
@@ -214,59 +233,73 @@ class Pusher:
 
     def _step_own(self, now: float) -> float:
         """Pushes this node's writes and publications if they are due. Returns when to look for them again."""
-        if self.is_scheduled and now < self._push_at:
-            return self._push_at
+        if self.is_scheduled and now < (due := self._due_at(now)):
+            return due
         was_scheduled = self.is_scheduled
         # Cleared before `_has_unsent` is read: a concurrent write is then either seen there, or wakes this thread.
         self.is_scheduled = False
         if not self._has_unsent:
             return math.inf
         self.is_scheduled = True
-        if not was_scheduled and now >= self._defers_acks_until:
-            self._push_at = max(self._push_at, now + FIRST_WRITE_SECONDS)
-        if now < self._push_at:
-            return self._push_at
-        if not _has_capacity(self._own):
+        if not was_scheduled and self._needs_relays:
+            self.gather()
+        if now < (due := self._due_at(now)):
+            return due
+        if not _has_capacity(self._own - self._bursts):
             return math.inf
         self._push(now)
-        return self._push_at if self.is_scheduled else self._step_own(now)
+        return max(now, self._due_at(now)) if self.is_scheduled else self._step_own(now)
 
-    def _push(self, now: float) -> None:
-        """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow.
+    @property
+    def _needs_relays(self) -> bool:
+        return len(self._peers.push_targets()) > self._broadcaster.fanout
 
-        `now` is in seconds on the monotonic clock.
-        """
+    def _due_at(self, now: MonotonicSeconds) -> MonotonicSeconds:
+        """Returns when the next push may start."""
+        if self.is_draining:
+            return self._held_until
+        paced = self._pacer.pause_end
+        if now < paced and not self._needs_relays and _has_capacity(self._bursts):
+            paced = self._pacer.next_at
+        return max(paced, self._held_until, self._gather_until)
+
+    def _push(self, now: MonotonicSeconds) -> None:
+        """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow."""
         while self._overtakable and self._overtakable[0][0].ended_at + RELAY_SECONDS < now:
             self._overtakable.popleft()
         may_publish = self._bridge.has_changes and not self._barrier
         publication_bytes = self._bridge.seal() if may_publish else 0
-        self._push_at, is_single_write = now, False
         if publication_bytes:
-            self._push_publications(publication_bytes)
-            pause = PUBLICATION_PAUSE
+            broadcast, pace = self._push_publications(publication_bytes), PUBLICATIONS
         else:
             keys = self._outbox.take() + (self._bridge.write_sealed() if may_publish else [])
-            self._push_writes(keys)
-            is_single_write = len(keys) <= 1
-            pause = 0.0 if self._outbox.has_backlog else WRITE_PAUSE if is_single_write else BATCH_PAUSE
-        if not self._broadcaster.fanout:
-            pause = GOSSIP_ONLY_PAUSE
-        elif not self._peers.push_targets() and not self._outbox.has_backlog:
-            pause = ALONE_PAUSE
+            broadcast = self._push_writes(keys)
+            pace = BULK_LOAD if self._outbox.has_backlog else ONE_KEY if len(keys) <= 1 else SEVERAL_KEYS
         if not self.is_draining:
-            self._push_at = max(self._push_at, now + pause)
-            # A single write is seldom followed by another within the pause, so the next write has to wake the thread.
-            self.is_scheduled = not is_single_write
+            self._pace_after(broadcast, pace, now)
 
-    def _push_writes(self, keys: list[bytes]) -> None:
+    def _pace_after(self, broadcast: _Broadcast, pace: Pace, now: MonotonicSeconds) -> None:
+        if now < self._pacer.pause_end and broadcast in self._own:
+            self._bursts.add(broadcast)
+        self._pacer.pause(now, pace.pause_seconds)
+        self._pacer.charge(now, pace.tokens)
+        if not self._broadcaster.fanout:
+            self._held_until = max(self._held_until, now + GOSSIP_ONLY_PAUSE)
+        elif not self._peers.push_targets() and not self._outbox.has_backlog:
+            self._held_until = max(self._held_until, now + ALONE_PAUSE)
+        # A single write is seldom followed by another within the pause, so the next write has to wake the thread.
+        self.is_scheduled = pace is not ONE_KEY
+
+    def _push_writes(self, keys: list[bytes]) -> _Broadcast:
         is_bulk = len(keys) >= BULK_KEYS and self._outbox.has_backlog
         # A stopping node may run out of time, so it sends its latest writes first.
         broadcast = self._start_own(keys[::-1] if self.is_draining else keys, more=is_bulk)
         first = broadcast.deliveries
         if first and (len(first) < len(self._peers.push_targets()) or len(first[0].message.entries) < len(keys)):
             self._overtakable.append((broadcast, keys))
+        return broadcast
 
-    def _push_publications(self, publication_bytes: int) -> None:
+    def _push_publications(self, publication_bytes: int) -> _Broadcast:
         earlier = [key for _, keys in self._overtakable for key in keys] + self._outbox.take_all()
         earlier = [*dict.fromkeys(earlier)]
         self._overtakable.clear()
@@ -274,8 +307,7 @@ class Pusher:
             # Writes that wait for acks go straight to each peer, so pub/sub messages must, too, or they could overtake
             # those writes.
             fanout = self._direct_fanout if self._group_commit.is_sending else None
-            self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
-            return
+            return self._start_own(earlier + self._bridge.write_sealed(), fanout=fanout)
 
         def publish(barrier: _Broadcast) -> None:
             self._barrier = None
@@ -283,8 +315,9 @@ class Pusher:
             self._start_own(self._bridge.write_sealed())
 
         steps = self._broadcaster.deliver(earlier, more=len(earlier) > GROUP_KEYS, fanout=self._direct_fanout)
-        self._barrier = _Broadcast(steps, publish)
-        self._advance(self._barrier)
+        broadcast = self._barrier = _Broadcast(steps, publish)
+        self._advance(broadcast)
+        return broadcast
 
     @property
     def _direct_fanout(self) -> int | None:
@@ -307,11 +340,12 @@ class Pusher:
 
     def _on_own_end(self, keys: list[bytes], broadcast: _Broadcast) -> None:
         self._own.discard(broadcast)
+        self._bursts.discard(broadcast)
         if keys and not broadcast.is_acked and (self.is_draining or self._peers.any_is_suspect()):
             self._outbox.requeue(keys)
             self.is_scheduled = True
             # A stopping node doesn't retry the push, because its final sync with one peer sends the rest.
-            self._push_at = math.inf if self.is_draining else self._now() + RETRY_PAUSE
+            self._held_until = math.inf if self.is_draining else self._now() + RETRY_PAUSE
 
     def _advance(self, broadcast: _Broadcast) -> None:
         """Sends a broadcast's next round of pushes to peers, or ends the broadcast if no round is left."""
@@ -329,7 +363,6 @@ class Pusher:
         broadcast.missing_acks = len(broadcast.deliveries)
         self._note_bulk_load(broadcast.deliveries[0].message)
         is_urgent = self._needs_acks_at_once(broadcast)
-        self._defers_acks_until = 0.0 if is_urgent else self._now() + ACK_DELAY_SECONDS
         for delivery in broadcast.deliveries:
             on_ack = partial(self._on_ack, broadcast, delivery)
             timeout = push_timeout(self._peers[delivery.address])

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from gossip.net.blocking import may_block
 from gossip.net.polling import taking_turns, wake_after_turn
 from gossip.parsing.address import Address
 from gossip.pubsub.bridge import Bridge
@@ -80,7 +81,7 @@ class Replicator:
         """
         self._step_atomic = step_atomic
         if self._fanout:
-            self._store.outbox.start(self._wake_pusher)
+            self._store.outbox.start(self._on_write)
         self._bridge.start(self._wake_pusher)
         self._thread.start()
 
@@ -136,6 +137,12 @@ class Replicator:
             self._links.wake()
             while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
                 pass
+
+    def _on_write(self) -> None:
+        if not self._pusher.is_scheduled:
+            if may_block():  # unlike an event loop, a worker wakes the replicator before its request has ended
+                self._pusher.gather()
+            self.wake()
 
     def _wake_pusher(self) -> None:
         if not self._pusher.is_scheduled:

@@ -1,6 +1,10 @@
 """Streamed responses: the cases that take real time, such as timeouts."""
 
+import select
 import time
+from contextlib import ExitStack
+
+import pytest
 
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
@@ -36,7 +40,25 @@ def test_client_that_reads_slowly_but_steadily_gets_everything() -> None:
     assert received.partition(b"\r\n\r\n")[2] == b"1000000\r\n" + bytes(2**24) + b"\r\n0\r\n\r\n"
 
 
-def test_bursts_of_updates_are_collected() -> None:
+@pytest.mark.parametrize(("streams", "at_once"), [(1, 8), (32, 2)])
+def test_burst_of_updates_goes_at_once_and_is_charged_by_its_sends(monkeypatch, streams, at_once) -> None:
+    monkeypatch.setattr("gossip.net.http.streaming._PAUSE_SECONDS", 3600)
+    monkeypatch.setattr("gossip.pacing.TOKENS_PER_SECOND", 1 / 3600)
+    feeds = [FakeFeed(b"a") for _ in range(streams)]
+    with streaming(*feeds, limit=streams) as made, ExitStack() as stack:
+        clients = [stack.enter_context(connect(made.server)) for _ in feeds]
+        for client in clients:
+            client.sendall(GET)
+            receive_until(client, b"1\r\na\r\n")
+        made.on_collect = lambda: [feed.chunks.append(b"b") for feed in feeds]
+        for _ in range(at_once):
+            made.streamer.wake()
+            assert {receive_until(client, b"b\r\n") for client in clients} == {b"1\r\nb\r\n"}
+        made.streamer.wake()
+        assert select.select(clients, [], [], 0.1)[0] == []
+
+
+def test_lasting_updates_are_collected() -> None:
     with streaming(FakeFeed(b"a")) as made, connect(made.server) as client:
         client.sendall(GET)
         receive_until(client, b"1\r\na\r\n")
@@ -44,7 +66,7 @@ def test_bursts_of_updates_are_collected() -> None:
         for _ in range(200):
             made.streamer.wake()
             time.sleep(0.001)
-        assert made.collections - before <= 1 + 50 * (time.monotonic() - started), "at most 50 times a second"
+        assert made.collections - before <= 10 + 50 * (time.monotonic() - started), "a burst, then 50 a second"
 
 
 def test_feed_is_asked_at_its_deadline_without_updates() -> None:

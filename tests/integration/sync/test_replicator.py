@@ -14,8 +14,10 @@ from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Request, Step
 from gossip.atomic.round_trip import RoundTrip
 from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.net.blocking import blocking_allowed
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
+from gossip.net.polling import taking_turns
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
@@ -112,6 +114,29 @@ def _lasting_links(monkeypatch):
     for module in ("group_commit", "links", "pusher"):
         monkeypatch.setattr(f"gossip.sync.push.{module}.SILENCE_SECONDS", 3600)
     monkeypatch.setattr(links, "IDLE_SECONDS", 3600)
+
+
+@pytest.mark.usefixtures("_lasting_links")
+def test_value_is_sent_once_although_a_worker_is_slow_to_claim_it(monkeypatch):
+    monkeypatch.setattr("gossip.sync.push.pusher.GATHER_SECONDS", 3600)
+    with peer_ports(1) as (addresses, _), Writer(addresses) as node:
+        node.store.put(b"awaited", b"v")
+        assert node.push_once() == (1, True)  # so the replicator has seen the unclaimed key
+        assert node.write(b"awaited") == (1, True)
+        assert node.metrics.entries_sent.total == 2
+
+
+@pytest.mark.usefixtures("_lasting_links")
+def test_event_loop_pushes_without_gathering_and_sends_an_awaited_value_once(monkeypatch):
+    monkeypatch.setattr("gossip.sync.push.pusher.GATHER_SECONDS", 3600)
+    with peer_ports(1) as (addresses, (peer,)), Writer(addresses) as node:
+        with blocking_allowed(False), taking_turns():
+            node.store.put(b"plain", b"v")
+        wait_until(lambda: peer.get(b"plain") and node.metrics.entries_sent.total == 1)
+        with blocking_allowed(False), taking_turns():
+            write = node.start_write(b"awaited")
+        assert (write.wait(), node.push_once()) == ((1, True), (1, True))
+        assert node.metrics.entries_sent.total == 3
 
 
 @pytest.mark.usefixtures("_lasting_links")

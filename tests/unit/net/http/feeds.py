@@ -51,11 +51,13 @@ class StreamingServer:
     def __init__(self, feeds: tuple[FakeFeed, ...], limit: int, timeout: float) -> None:
         self.streamer = Streamer(self._collect, limit, timeout, MESSAGES)
         self.collections = 0
+        self.on_collect: Callable[[], object] = lambda: None
         self._feeds = iter(feeds)
         self.server: HttpServer
 
     def _collect(self) -> None:
         self.collections += 1
+        self.on_collect()
 
     def get(self, request: Request) -> Response:
         response = Response(200, (), "text/plain", (("X-A", "b"),))

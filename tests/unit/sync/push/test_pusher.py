@@ -297,18 +297,3 @@ def test_acks_are_read_at_once_before_too_many_pushes_are_in_flight():
         cluster.store.put(b"%d" % number, b"1")
         cluster.run(0.025)
     assert cluster.urgencies == [False] * 7 + [True] * 2
-
-
-def test_write_after_a_single_write_waits_for_the_end_of_the_pause_and_no_longer():
-    cluster = Cluster(1)
-    cluster.store.put(b"a", b"1")
-    cluster.run(0.005)
-    cluster.store.put(b"b", b"1")
-    cluster.run(0.015)
-    assert cluster.keys == [b"a"]
-    cluster.run(0.002)
-    assert cluster.keys == [b"a", b"b"]
-    cluster.run(0.1)
-    cluster.store.put(b"c", b"1")
-    cluster.run()
-    assert cluster.keys == [b"a", b"b", b"c"]
