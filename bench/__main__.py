@@ -21,6 +21,7 @@ SUBCOMMANDS = {
     "scale": "latency, CPU and new connections of a write that waits for up to 64 nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
     "replication-lag": "time until a write is on all nodes, for single writes and under load",
+    "bursts": "how often other nodes miss the last write of a request, and the CPU for that, beside another revision",
     "messages": "latency, loss and order of pub/sub messages in a cluster",
     "watchers": "memory and CPU that clients of GET /watch cost a node",
     "rate-limits": "overshoot of a rate limit that several nodes share",

@@ -25,6 +25,10 @@ class Client:
         response = self._send(f"GET /map?k={key} HTTP/1.1\r\nHost: localhost\r\n\r\n")
         return response.partition(b"=")[2].rstrip(b"\n") if response[9:12] == b"200" else b""
 
+    def delete(self, key: str) -> bool:
+        """Deletes a key, and returns whether the node had it."""
+        return self._send(f"DELETE /map?k={key} HTTP/1.1\r\nHost: localhost\r\n\r\n")[9:12] == b"204"
+
     def limit(self, key: str, quota: int, seconds: int) -> bool:
         """Sends one request to the rate limiter (`quota` per `seconds`), and returns whether it was allowed."""
         target = f"/limit?k={key}&max={quota}&per={seconds}"

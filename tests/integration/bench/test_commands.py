@@ -19,6 +19,7 @@ TINY_RUNS = {
     "clients": [f"--beside={ROOT}", *TINY],
     "atomic": ["--only=hashes", *TINY],
     "deltas": TINY,
+    "bursts": [str(ROOT), "--only=misses"],
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
