@@ -157,7 +157,7 @@ def test_only_the_clock_reads_the_wall_clock() -> None:
 
 
 def test_benchmarks_import_only_the_support_of_the_tests() -> None:
-    used = {name for path in (ROOT / "bench").glob("*.py") for name in imports_of(path) if name.startswith("tests")}
+    used = {name for path in (ROOT / "bench").rglob("*.py") for name in imports_of(path) if name.startswith("tests")}
     assert [name for name in used if not name.startswith("tests.support")] == []
 
 

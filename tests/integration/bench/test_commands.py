@@ -9,6 +9,7 @@ import pytest
 
 from bench import atomic
 from bench.__main__ import SUBCOMMANDS
+from bench.rivals.installation import missing_packages
 from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
 
@@ -16,6 +17,7 @@ TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "network": ["--round-trips=0.3", "--seconds=0.02"],
+    "rivals": [f"--beside={ROOT}", "--samples=1"],
     "clients": [f"--beside={ROOT}", *TINY],
     "atomic": ["--only=hashes", *TINY],
     "deltas": TINY,
@@ -110,6 +112,8 @@ def pytest_generate_tests(metafunc):
 def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
     if tried_subcommand == "rollout":
         namespaces_or_skip()
+    if tried_subcommand == "rivals" and (missing := missing_packages()):
+        pytest.skip(f"unavoidable: CI doesn't install the rivals; {missing[0]}")
     options = [option.replace("{scratch}", str(tmp_path)) for option in TINY_RUNS[tried_subcommand]]
     assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
 
