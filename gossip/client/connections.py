@@ -170,8 +170,8 @@ class Connections:
 
     def close(self) -> None:
         """Closes the idle connections. The next request opens a new one."""
-        self._local_queue.get().pool.shrink(0)
-        self._ack_queue.get().pool.shrink(0)
+        self._local_queue.get().pool.close()
+        self._ack_queue.get().pool.close()
 
     async def warn(self, text: str) -> None:
         """Passes a warning to the application's `on_warning`, or else logs it."""

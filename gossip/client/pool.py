@@ -41,8 +41,8 @@ class Pool:
         """Keeps a connection for a later request."""
         self._idle.append(connection)
 
-    def shrink(self, size: int) -> None:
-        """Closes the oldest idle connections, until at most `size` are left."""
-        while len(self._idle) > size:
-            with suppress(IndexError):
-                self._idle.pop(0).close()
+    def close(self) -> None:
+        """Closes the idle connections."""
+        with suppress(IndexError):
+            while True:
+                self._idle.pop().close()

@@ -13,10 +13,10 @@ from .pool import Pool
 T = TypeVar("T")
 
 LOCAL_TURNS = 32
-"""Turns for the requests that the node answers by itself, and the most connections that an empty queue keeps. All
-processes of a pod share the node's limit on connections, which is 512 by default."""
-ACK_TURNS = 200
-"""Turns for the writes that wait for acks. Beside a hung peer, each of them takes a second or more."""
+"""Turns for the requests that the node answers by itself."""
+ACK_TURNS = 32
+"""Turns for the writes that wait for acks. Beside a hung peer, each holds a connection for a second or more. All
+processes of a pod share the node's connections, 512 by default, which is enough for the turns of 16 processes."""
 
 
 class Semaphore(Protocol):
@@ -34,8 +34,6 @@ class RequestQueue:
         """`semaphore` creates a semaphore with the given count."""
         self.pool = Pool()
         self._turns = semaphore(turns)
-        self._requests = 0
-        """The number of requests that run or wait."""
         self._responses = 0
         self._hangs = 0
         """The number of requests that have timed out while no other request got a response."""
@@ -46,18 +44,13 @@ class RequestQueue:
         Raises TimeoutError, without calling `send`, if the node was found to hang during the wait.
         """
         hangs = self._hangs
-        self._requests += 1
+        await self._turns.acquire()
         try:
-            await self._turns.acquire()
-            try:
-                if self._hangs != hangs:
-                    raise TimeoutError("timed out")
-                return await self._run_now(send)
-            finally:
-                self._turns.release()
+            if self._hangs != hangs:
+                raise TimeoutError("timed out")
+            return await self._run_now(send)
         finally:
-            self._requests -= 1
-            self.pool.shrink(LOCAL_TURNS + self._requests)  # a burst reuses its connections, and then gives them up
+            self._turns.release()
 
     async def _run_now(self, send: Callable[[Pool], Awaitable[T]]) -> T:
         responses = self._responses

@@ -4,12 +4,14 @@ A cell's script gets a `Scene`. Its block `with scene.fault():` begins when the 
 the blocks of all cells have ended.
 """
 
+import subprocess
+import sys
 import threading
 from contextlib import ExitStack, contextmanager, nullcontext
 
 from gossip.client import Client
 from tests.integration.client.faults.clients import outcome
-from tests.support.nodes import wait_until
+from tests.support.nodes import ROOT, wait_until
 
 INITIAL = {"a": b"1", "b": b"2"}
 """The keys that each cell finds under its prefix."""
@@ -41,9 +43,28 @@ def flood(pods):
     yield
 
 
+@contextmanager
+def shared_node(pods, processes=3):
+    """Several processes share the first node, each with 200 writes that wait for a hung peer. All must succeed."""
+    command = [sys.executable, "-m", "tests.integration.client.faults.writer", pods.nodes[0].url]
+    with ExitStack() as stack, Client(pods.nodes[1].url, 60) as peer:
+        writers = []
+        with pods.hung(2):
+            for number in range(processes):
+                writer = subprocess.Popen([*command, f"writers/{number}/"], cwd=ROOT, stdout=subprocess.PIPE, text=True)
+                writers.append(stack.enter_context(writer))
+                stack.callback(writer.kill)
+            wait_until(lambda: len([*peer.keys("writers/")]) >= 32 * processes, what="waiting writes", pause=0.1)
+            yield
+        results = [writer.communicate(timeout=_SECONDS)[0] for writer in writers]
+        peer.delete_prefix("writers/")
+    assert results == ["{'Written': 200}\n"] * processes, results
+
+
 FAULTS = {
     "restart": lambda pods: pods.killed(0),
     "hung_peer": lambda pods: pods.hung(2),
+    "shared_node": shared_node,
     "full_map": full_map,
     "timeout": lambda pods: pods.hung(0),
     "cancel": lambda pods: pods.hung(0),

@@ -69,6 +69,8 @@ class Row:
         self.call, self.returns, self.changes, self.cells = call, returns, changes or {}, cells
 
     def cell(self, situation):
+        if situation == "shared_node":  # the other processes must make no difference
+            return self.cell("hung_peer")
         returns, changes = self.returns, self.changes
         usual = {
             "restart": Cell(["NotReachable", returns], changes, during_and_after_fault),

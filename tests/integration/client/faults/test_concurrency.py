@@ -15,6 +15,7 @@ import pytest
 from gossip.client import AsyncClient, Client, ConditionFailed, NotConfirmed, NotReachable
 from tests.integration.client.faults.clients import KINDS, callback_for, connect, event_loop
 from tests.integration.client.faults.scripts import poll
+from tests.integration.client.faults.situations import shared_node
 from tests.support.deployment import Deployment
 from tests.support.nodes import ROOT, wait_until
 from tests.support.sockets import sockets_to
@@ -121,16 +122,22 @@ def test_claim_of_a_cancelled_call_ends_soon(pods, key):
         assert asyncio.run(main()) == b"computed"
 
 
-def test_no_call_queues_behind_200_writes_that_wait_for_acks(pods, client, key):
-    with ThreadPoolExecutor(250) as threads:
+def test_no_call_queues_behind_writes_that_wait_for_acks(pods, client, key):
+    with ThreadPoolExecutor(40) as threads:
         with pods.hung(2):
-            writes = [threads.submit(client.put, f"{key}{number}", "1", **ACKED) for number in range(250)]
-            wait_until(lambda: len([*client.keys(key)]) == 200, what="200 writes at once")
+            writes = [threads.submit(client.put, f"{key}{number}", "1", **ACKED) for number in range(40)]
+            wait_until(lambda: len([*client.keys(key)]) == 32, what="32 writes at once")
             with client.keep(f"{key}kept", "2", ttl=60):
                 assert client.get(f"{key}kept") == b"2"
             assert client.put(f"{key}plain", "3", wait=0).created
             assert not any(write.done() for write in writes)
         assert {write.result().confirmed for write in writes} == {2}
+
+
+@pytest.mark.release  # the table of faults has three processes
+def test_16_processes_with_waiting_writes_leave_room_for_a_reader(pods, key):
+    with shared_node(pods, processes=16), Client(pods.nodes[0].url, 10) as bystander:
+        assert bystander.get(key) is None
 
 
 def test_burst_of_writes_that_wait_for_acks_succeeds_and_leaves_32_connections(pods, key, is_full_run):
