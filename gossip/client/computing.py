@@ -7,7 +7,7 @@ Invariants:
 - One winner: the claim is an atomic command, and is released only after the value's wait for acks.
 - The claim only saves work: if the node can't grant it, the caller computes without it.
 - Compare-and-swap: the result is stored only if the key is as it was before the computation.
-- No lost result: once the value is computed, the node's failures are warnings.
+- No lost result: once the value is computed, the node's failures are warnings. An invalid argument still raises.
 - No convoy: if the value can't be stored, its claim is marked *unstored*, and the waiting callers compute at once.
   They would otherwise take the claim one after the other, in a queue without a bound.
 """
@@ -55,6 +55,8 @@ class ComputingOperations(Operations):
 
         The result isn't stored if the key has changed during the computation. If the node fails to store it, the client
         warns. The caller gets the result in both cases. With `AsyncClient`, `compute` may be a coroutine function.
+
+        Raises RequestRefused, after the computation, if `ttl` plus `patience` is not a valid TTL.
         """
         claim_key, own_claim = _CLAIM + key, None
         while True:
@@ -106,6 +108,8 @@ class ComputingOperations(Operations):
         except ConditionFailed:
             pass  # a write or a delete came during the computation, and is newer than the result
         except GossipcarError as error:
+            if isinstance(error, RequestRefused) and error.status == 422:
+                raise  # an invalid TTL, with which no later call would store a value either
             if own_claim and isinstance(error, RequestRefused):
                 with suppress(GossipcarError):  # the mark has a new ETag, so the claim's release leaves it
                     await self.put(_CLAIM + key, _UNSTORED, ttl=_UNSTORED_SECONDS, if_match=own_claim)

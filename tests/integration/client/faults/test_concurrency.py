@@ -12,7 +12,7 @@ from itertools import count
 
 import pytest
 
-from gossip.client import AsyncClient, Client, ConditionFailed, NotConfirmed, NotReachable
+from gossip.client import AsyncClient, Client, ConditionFailed, NotConfirmed, NotReachable, RequestRefused
 from tests.integration.client.faults.clients import KINDS, callback_for, connect, event_loop
 from tests.integration.client.faults.scripts import poll
 from tests.integration.client.faults.situations import shared_node
@@ -93,6 +93,13 @@ def test_failure_to_store_a_computed_value_is_a_warning(pods, kind, client, key)
     assert [text.partition(" (")[0] for text in warnings] == [
         "get_or_compute could not store its value: the value is too long"
     ]
+
+
+@pytest.mark.parametrize("ttl", [-100, float("inf")])
+def test_invalid_ttl_of_a_computed_value_raises_and_leaves_no_claim(client, key, ttl):
+    with pytest.raises(RequestRefused, match="ttl must be") as refused:
+        client.get_or_compute(key, lambda: "computed", ttl=ttl)
+    assert (refused.value.status, client.get_many([key, f"claim/{key}"])) == (422, {})
 
 
 def test_callers_of_a_value_that_cannot_be_stored_compute_at_once(client, key, monkeypatch):
