@@ -268,12 +268,15 @@ class Mirror(MirroredKeys, Closing):
         """Stops updating this client-side copy of keys. Its current values stay readable.
 
         Waits up to a second for the thread to end, which a running callback or a request to a hung node can delay. The
-        callback itself may call this, too.
+        callback itself may call this, too, and so may a signal handler.
         """
         self._watch.close()
         thread = self.follower.peek()
         if isinstance(thread, threading.Thread) and thread is not threading.current_thread():
-            thread.join(_CLOSE_SECONDS)
+            # gevent runs signal handlers in its event loop, where a wait raises `BlockingSwitchOutError`, which is an
+            # AssertionError. The thread then ends after the handler.
+            with suppress(AssertionError):
+                thread.join(_CLOSE_SECONDS)
 
 
 class Kept(Closing):
