@@ -122,6 +122,10 @@ class PerLoop(PerProcess[T]):
                     self._values.pop((process, loop), None)
         return owner
 
+    def in_all_loops(self) -> list[T]:
+        """Returns the values of this process's event loops. Needs no running loop."""
+        return [value for (process, _), value in self._values.copy().items() if process == os.getpid()]
+
 
 class _Semaphore(asyncio.Semaphore):
     """A semaphore whose `acquire` lets other tasks run before it returns.
@@ -192,7 +196,7 @@ class AsyncClient(ComputingOperations):
         """
         async with self.watch(prefix=prefix) as watch:
             keys = MirroredKeys(
-                asyncio.run, self, watch, prefix, partial(_call_in_task, callback) if callback else None
+                asyncio.run, self, watch._stream, prefix, partial(_call_in_task, callback) if callback else None
             )
             await keys.read()
             task = asyncio.create_task(keys.follow())
@@ -245,35 +249,43 @@ async def _call_in_task(callback: Callback, key: str, value: bytes | None) -> No
     task.result()
 
 
-class AsyncEvents(EventStream, AsyncIterator[T]):
-    """Base class of async watches and subscriptions: connects for the duration of an `async with` block."""
+class _TaskStream(EventStream):
+    """An event stream that reads in a task of its own, so that a caller's timeout loses nothing."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._reads = PerLoop[list[asyncio.Task[None]]](list)
         """The task that waits for events, if any. A caller's timeout doesn't cancel it, so the connection lasts."""
 
-    async def __aenter__(self: "Stream") -> "Stream":
+    async def open(self) -> None:
         """Starts the stream. Raises NotReachable or RequestRefused."""
         try:
             await self._connect()
         except BaseException:
             self._disconnect()
             raise
-        return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def close(self) -> None:
+        """Disconnects, and waits for the task to end."""
+        self._stop()
+        if reads := self._reads.get():
+            await asyncio.wait(reads)
+
+    def abandon(self) -> None:
+        """Lets the event loop end the task, if any, and its connection. Any thread may call this."""
+        for reads in self._reads.in_all_loops():
+            for read in reads:
+                with suppress(RuntimeError):  # the loop is closed
+                    read.get_loop().call_soon_threadsafe(self._stop)
+
+    def _stop(self) -> None:
         self.closed = True
         self._disconnect()
         for read in self._reads.get():
             read.cancel()
-            await asyncio.wait([read])
 
-    async def __anext__(self) -> T:
-        """Waits for the stream's next event or message. If the wait is cancelled, the next call gets that item.
-
-        Raises RequestRefused if the node refuses to resume the stream.
-        """
+    async def read(self) -> Event:
+        """Returns the next event. Raises RequestRefused, or StopAsyncIteration once the stream is closed."""
         reads = self._reads.get()
         while not self.closed and (reads or not self._unread):
             if not reads:
@@ -283,7 +295,55 @@ class AsyncEvents(EventStream, AsyncIterator[T]):
                 reads.pop().result()
         if self.closed:
             raise StopAsyncIteration
-        item: T = self.to_item(self._unread.popleft())
+        return self._unread.popleft()
+
+
+class AsyncEvents(AsyncIterator[T]):
+    """Base class of async watches and subscriptions: connects for the duration of an `async with` block.
+
+    Without a block, it connects at the first read. A cancelled read may be a timeout or the end, so the stream lasts
+    until the application drops this object. The stream's task must therefore hold no reference to this object.
+    """
+
+    to_item: Callable[[Event], Any] = staticmethod(EventStream.to_item)
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._stream = _TaskStream(*args, **kwargs)
+
+    def __del__(self) -> None:
+        self._stream.abandon()
+
+    @property
+    def connected(self) -> bool:
+        """Whether the stream has a connection to the node. A broken connection counts until a read fails."""
+        return self._stream.connected
+
+    @property
+    def closed(self) -> bool:
+        """Whether the iteration has ended."""
+        return self._stream.closed
+
+    async def __aenter__(self: "Stream") -> "Stream":
+        """Starts the stream. Raises NotReachable or RequestRefused."""
+        await self._stream.open()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._stream.close()
+
+    async def next_event(self) -> Event | None:
+        """Returns the next server-sent event, or None once the stream is closed. Raises RequestRefused."""
+        return await self._stream.next_event()
+
+    async def __anext__(self) -> T:
+        """Waits for the stream's next event or message. If the wait is cancelled, the next call gets that item.
+
+        Raises RequestRefused if the node refuses to resume the stream.
+        """
+        try:
+            item: T = self.to_item(await self._stream.read())
+        finally:
+            del self  # or a cancelled task's traceback would keep the stream open
         return item
 
 
