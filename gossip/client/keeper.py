@@ -101,13 +101,26 @@ class Keeper(ABC):
         written = await self._operations.put(key, kept.value, ttl=ttl)
         kept.etag = written.etag
         with self._lock:
+            was_idle = self._next_round is None
             if self._next_round is None:
-                self._start()
                 self._next_round = kept.due
             elif kept.due < self._next_round:
                 self._wake()
             self._keys.add(kept)
+        if was_idle:
+            self._start_for(kept)
         return kept
+
+    def _start_for(self, kept: KeptKey) -> None:
+        # Without the lock, so that a new thread runs straight to its sleep. If uWSGI forks while a thread waits for
+        # the GIL, the workers hang.
+        try:
+            self._start()
+        except BaseException:
+            with self._lock:
+                self._next_round = None
+                self._keys.discard(kept)
+            raise
 
     async def remove(self, kept: KeptKey) -> None:
         """Ends a key's renewals, and deletes its value. If no node answers, the value expires by itself."""

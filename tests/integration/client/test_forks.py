@@ -16,6 +16,7 @@ from typing import TypeVar
 import pytest
 
 from gossip.client import AsyncClient, Client, ConditionFailed, NotConfirmed, Watch
+from gossip.client.client import _ThreadKeeper
 from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
@@ -252,3 +253,17 @@ def test_fork_leaves_the_event_loop_of_the_parent_alone(node: RunningNode, clien
             assert await shared.get("presence/ann") == b"online"
 
     asyncio.run(main())
+
+
+def test_thread_of_keep_goes_to_sleep_without_waiting_for_its_caller(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If it woke after `keep`, it could wait for the GIL while uWSGI forks, and the workers would hang."""
+
+    def start_and_wait(keeper) -> None:
+        start(keeper)
+        assert asleep.wait(30)
+
+    asleep, start, sleep = threading.Event(), _ThreadKeeper._start, _ThreadKeeper._sleep
+    monkeypatch.setattr(_ThreadKeeper, "_start", start_and_wait)
+    monkeypatch.setattr(_ThreadKeeper, "_sleep", lambda *arguments: asleep.set() or sleep(*arguments))
+    with RunningNode() as node, Client(node.url, timeout=30) as client, client.keep("presence", "online", ttl=600):
+        assert client.get("presence") == b"online"
