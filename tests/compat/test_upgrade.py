@@ -379,7 +379,9 @@ def test_sessions_and_counters_of_redis_clients_survive_a_rollback_and_an_update
                 assert nodes[turn].process.wait(timeout=30) == 0
                 nodes[turn] = stack.enter_context(start_node(port, ports, root, "--redis-port=0"))
                 wait_until(lambda: are_in_sync(nodes), what="a cluster in sync")
-                hits += sum(isinstance(ask(node, "INCR", "hits"), int) for node in nodes)
+                replies = [ask(node, "INCR", "hits") for node in nodes]
+                assert [type(reply) for reply in replies] == [int] * 3, f"INCR returned {replies}"
+                hits += 3
                 expected = [b"ann", b"%d" % hits, None], [expiry, expiry]
                 wait_until(lambda: all(state(node) == expected for node in nodes), what="the same state")  # noqa: B023
         assert hits == 18

@@ -27,7 +27,7 @@ from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import Links
 from gossip.sync.push.pusher import Pusher
 from gossip.sync.wire.link import OnAck
-from gossip.sync.wire.messages import Message
+from gossip.sync.wire.messages import Message, State
 from gossip.threads import JOIN_SECONDS, join
 
 MAX_LEAVE_MESSAGES = 100
@@ -121,9 +121,18 @@ class Replicator:
         self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
         # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
         # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
-        peers = self._client.peers.push_targets()[:MAX_LEAVE_MESSAGES] if self._fanout else []
+        peers = self._peers_to_leave() if self._fanout else []
         self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline, _LEAVE_SECONDS)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
+
+    def _peers_to_leave(self) -> list[Address]:
+        """Returns the peers that get pushes, and the dead ones, where a node may just have started.
+
+        If such a node has had a request from this node, it would otherwise wait for this node to let it join.
+        """
+        peers = self._client.peers
+        dead = [address for address in peers.known() if peers[address].state is State.DEAD]
+        return [*dict.fromkeys(peers.push_targets() + dead)][:MAX_LEAVE_MESSAGES]
 
     def stop(self, timeout: float = JOIN_SECONDS) -> None:
         """Ends the replicator thread, and waits up to `timeout` seconds for it."""

@@ -377,6 +377,17 @@ def test_stopping_node_pushes_its_writes_then_leaves_and_still_counts_acks():
         assert late.wait() == (3, True)
 
 
+@pytest.mark.parametrize(("state", "is_told"), [(State.DEAD, True), (State.SUSPECT, False)])
+def test_stopping_node_tells_a_peer_that_has_just_started_but_not_one_that_hangs(state, is_told, monkeypatch):
+    monkeypatch.setattr("gossip.sync.push.replicator._LEAVE_SECONDS", 30)
+    with peer_ports(1) as ((address,), _), Writer([address]) as node:
+        for _ in range(6):  # a backoff of 30 s
+            node.peers.failed(address, state)
+        node.store.start_draining()
+        node.replicator.drain(30)
+        assert node.peers[address].has_answered is is_told
+
+
 def test_acks_of_plain_writes_are_counted_although_no_further_write_follows():
     with peer_ports(2) as (addresses, _), Writer(addresses) as node:
         assert node.push_once() == (2, True)
