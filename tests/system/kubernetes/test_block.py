@@ -37,6 +37,22 @@ print(number)
 """
 """Writes sessions of 300 bytes until the node evicts some, and prints their number."""
 
+FILL_WITH_CACHE = """
+import socket, urllib.request
+connection, number = socket.create_connection(("localhost", 6379), 60), 0
+replies = connection.makefile("rb")
+while b"nEvictions=0" in urllib.request.urlopen("http://localhost/stats").read():
+    prefix, size = (b"session:", 300) if number < 20_000 else (b"cache/", 80)
+    keys = [b"%b%020x" % (prefix, each) for each in range(number, number + 2000)]
+    connection.sendall(b"".join(b"SETEX %b 86400 %b\\r\\n" % (key, (key * 11)[:size]) for key in keys))
+    assert {replies.readline() for _ in keys} == {b"+OK\\r\\n"}
+    number += len(keys)
+print(number)
+"""
+"""Writes 20,000 sessions, and then cached values of 80 bytes until the node evicts some. Prints their total number."""
+
+COUNT_SESSIONS = "from gossip.client import Client; print(len([*Client(timeout=60).keys('session:')]))"
+
 CRASH_IF_TOLD = "from gossip.client import Client\nassert not Client().get('crash')\n"
 
 METRICS = "import urllib.request; print(urllib.request.urlopen('http://localhost:46747/metrics').read().decode())"
@@ -50,6 +66,10 @@ def deployment(replicas, shutdown_seconds=0):
     template = {"metadata": {"labels": labels}, "spec": {"containers": [app]}}
     spec = {"replicas": replicas, "selector": {"matchLabels": {**labels}}, "template": template}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": NAME}, "spec": spec}
+
+
+def sidecar_env(documents):
+    return documents[0]["spec"]["template"]["spec"]["initContainers"][0]["env"]
 
 
 def apply_block(application, workload):
@@ -184,6 +204,37 @@ def test_eviction_of_a_single_replica(machines, shutdown_seconds):
         for _ in ROUNDS:
             drain(application, machines)
             assert_map_was_kept(application)
+
+
+@pytest.mark.release
+def test_drain_of_the_only_pod_keeps_its_sessions_beside_a_full_cache_of_small_values(machines):
+    kubectl("cordon", *machines[1:])
+    documents = paste_block(deployment(replicas=1), NAME)
+    sidecar_env(documents).append({"name": "CACHE_PREFIXES", "value": "cache/"})
+    with Application("small-values") as application:
+        application.shell(BLOCK_SETUP[1])
+        application.run("apply", "-f", "-", text=yaml.safe_dump_all(documents))
+        application.wait()
+        assert int(application.in_pod(application.pod_names()[0], FILL_WITH_CACHE, seconds=400)) > 400_000
+        drain(application, machines)
+        application.wait()
+        assert int(application.in_pod(application.pod_names()[0], COUNT_SESSIONS)) == 20_000
+
+
+@pytest.mark.release
+def test_sorted_env_stalls_the_rollout_until_it_is_undone():
+    def log():
+        return application.run("logs", "-l", SELECTOR, "-c", "gossipcar", "--ignore-errors")
+
+    documents = paste_block(deployment(replicas=1), NAME)
+    sidecar_env(documents).sort(key=lambda variable: variable["name"])
+    with installed("sorted", deployment(replicas=1)) as application:
+        before = application.pod_names()
+        application.run("replace", "-f", "-", text=json.dumps(documents[0]))
+        wait_until(lambda: f"has the map of Deployment {NAME} under another name" in log(), 120, "the stall")
+        application.run("rollout", "undo", f"deployment/{NAME}")
+        assert_map_was_kept(application)
+        assert application.pod_names() == before
 
 
 @pytest.mark.release
