@@ -261,6 +261,14 @@ class Fields:
             raise DamagedCollection
         return start, self._end_of_field(offset)
 
+    def value_in(self, span: Span) -> bytes:
+        """Returns the value in the span of one field, still escaped. Raises DamagedCollection."""
+        start, end = span
+        middle = self.encoded.find(_VALUE, start, end)
+        if middle < 0:
+            raise DamagedCollection
+        return self.encoded[middle + 1 : end]
+
     def count_between(self, start: int, end: int) -> int:
         """Returns the number of fields between two offsets. Reads at most half of the collection."""
         if 2 * (end - start) <= self.size:

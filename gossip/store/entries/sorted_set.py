@@ -193,16 +193,19 @@ class SortedSet:
 
     def between(self, low: Bound, high: Bound) -> Range:
         """Returns the range of the members whose scores are within the bounds."""
-
-        def is_below_low(key: SortKey) -> bool:
-            return key[0] <= low.score if low.is_exclusive else key[0] < low.score
-
-        def is_within_high(key: SortKey) -> bool:
-            return key[0] < high.score if high.is_exclusive else key[0] <= high.score
-
-        start = self._bisect(is_below_low, FIRST_OFFSET, len(self._fields.encoded))
-        end = self._bisect(is_within_high, start, len(self._fields.encoded))
+        start = self._offset_of_score(low.score, FIRST_OFFSET, skips_equal=low.is_exclusive)
+        end = self._offset_of_score(high.score, start, skips_equal=not high.is_exclusive)
         return Range(self._fields, start, end, self._fields.count_between(start, end))
+
+    def _offset_of_score(self, score: float, start: int, skips_equal: bool) -> int:
+        """Bisects for a score from the offset `start` on. Decodes no member, so that estimates can afford it."""
+        end = len(self._fields.encoded)
+        while start < end:
+            member_start, member_end = span = self._fields.field_around((start + end) // 2)
+            found = decode_score(self._fields.value_in(span))
+            precedes = found <= score if skips_equal else found < score
+            start, end = (member_end, end) if precedes else (start, member_start)
+        return start
 
     def updated(self, scores: Mapping[bytes, float], existing: Collection[bytes] = ()) -> Fields:
         """Returns the sorted set with these members and scores. `existing` are those of them that it has already."""

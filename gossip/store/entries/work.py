@@ -4,10 +4,14 @@ Its unit is one byte of a stored value that is searched once, which takes about 
 to this unit by their CPU time. *Short* work may run on an event loop, on the replicator's thread, and under the
 keyspace's mutex. *Slow* work needs a thread of its own.
 
-Invariant: an estimate reads only a collection's length and header, and so makes no search itself.
+Invariants:
+
+- Cheap: an estimate decodes no field, and searches for none. At most, it finds the ends of a range of a sorted set.
+- Not far too high: a slow job shares its round trips with no other job, and so takes several times the CPU.
 """
 
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
+from gossip.store.entries.sorted_set import Range
 
 Work = int
 """Searches times stored bytes."""
@@ -24,12 +28,17 @@ def is_slow_work(work: Work) -> bool:
     return work > MAX_SHORT_WORK
 
 
+def is_small(fields: Fields) -> bool:
+    """Whether an estimate may take the whole collection for any part of it, because a group has room for dozens."""
+    return not is_slow_work(32 * work_to_decode(fields, len(fields)))
+
+
 def work_to_find(fields: Fields, count: int) -> Work:
     """Returns the work to find `count` named fields in a collection."""
     return count * fields.size if count <= MAX_SEARCHES else work_to_decode(fields, len(fields))
 
 
-def work_to_decode(fields: Fields, count: int) -> Work:
+def work_to_decode(fields: Fields | Range, count: int) -> Work:
     """Returns the work to decode `count` fields of a collection, taking them to be of average length."""
     return max(count * _FIELD_WORK, MAX_SEARCHES * fields.size * count // len(fields)) if fields else 0
 

@@ -2,7 +2,7 @@
 
 The command table names each command's estimate (`CommandSpec.memory`), and the client acquires that much memory
 (`gossip.frontends.connection.shares`). An estimate counts no cache hit, and is no promise: a value may still change.
-It makes no search, because it may run on an event loop.
+It may run on an event loop, so it searches for no field, and at most finds the ends of a range.
 """
 
 from collections.abc import Sequence
@@ -11,10 +11,13 @@ from gossip.frontends.redis.commands.arguments import is_integer
 from gossip.frontends.redis.commands.collection import MAX_DECODED_FIELDS, MAX_SAMPLES, peek_fields
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
+from gossip.frontends.redis.commands.sorted_sets import peek_range
 from gossip.keyspace.keyspace import MAX_SHORT_READS
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.entry import Entry
+from gossip.store.entries.sorted_set import Range
 from gossip.store.entries.value_types import STRING
+from gossip.store.entries.work import is_small
 
 _OBJECT_BYTES = 100
 """Bytes that a decoded field, or an element of a reply, takes besides its string."""
@@ -50,7 +53,7 @@ def random_fields(database: Database, args: Sequence[bytes]) -> int:
 def members_in_range(database: Database, args: Sequence[bytes], syntax: RangeSyntax) -> int:
     """Estimates ZRANGE or a variant."""
     members = peek_fields(database, args[0])
-    return min(_bytes_per_field(members) * syntax.max_count(args[1:], len(members)), _all_of(members))
+    return _all_of(members if is_small(members) else peek_range(database, args, syntax))
 
 
 def random_count(args: Sequence[bytes]) -> int:
@@ -67,7 +70,7 @@ def _bytes_per_field(fields: Fields) -> int:
     return 2 * len(fields.encoded) // len(fields) + _OBJECT_BYTES if fields else 0
 
 
-def _all_of(fields: Fields) -> int:
+def _all_of(fields: Fields | Range) -> int:
     return 2 * fields.size + _OBJECT_BYTES * min(len(fields), MAX_DECODED_FIELDS)
 
 

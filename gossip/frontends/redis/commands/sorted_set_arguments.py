@@ -80,16 +80,8 @@ class RankQuery(NamedTuple):
     def find(self, members: SortedSet) -> Range:
         """Returns the range of the members. Raises DamagedCollection."""
         whole = members.all().descending() if self.is_descending else members.all()
-        return whole.part(*self._indexes(len(whole)))
-
-    def max_count(self, total: int) -> int:
-        """Returns the number of members that `find` returns from a sorted set of `total` members."""
-        first, stop = self._indexes(total)
-        return max(0, min(stop, total) - first)
-
-    def _indexes(self, total: int) -> tuple[int, int]:
-        first, last = (rank + total if rank < 0 else rank for rank in (self.first, self.last))
-        return max(0, first), max(0, last + 1)
+        first, last = (rank + len(whole) if rank < 0 else rank for rank in (self.first, self.last))
+        return whole.part(max(0, first), max(0, last + 1))
 
 
 class ScoreQuery(NamedTuple):
@@ -115,10 +107,6 @@ class ScoreQuery(NamedTuple):
         if self.skipped < 0:
             return found.part(0, 0)
         return found.part(self.skipped, len(found) if self.limit < 0 else self.skipped + self.limit)
-
-    def max_count(self, total: int) -> int:
-        """Returns the most members that `find` returns from a sorted set of `total` members, whatever their scores."""
-        return total if self.limit < 0 else min(total, self.limit)
 
 
 Query = RankQuery | ScoreQuery
@@ -154,11 +142,3 @@ class RangeSyntax(NamedTuple):
         if limit != -1:
             raise CommandError(f"{SYNTAX_ERROR}, LIMIT is only supported in combination with either BYSCORE or BYLEX")
         return RankQuery(parse_integer(args[0]), parse_integer(args[1]), bool(is_descending)), with_scores
-
-    def max_count(self, args: Sequence[bytes], total: int) -> int:
-        """Returns the most of `total` members that the arguments after the key select; 0 if they are invalid."""
-        try:
-            query, _ = self.parse(args)
-        except CommandError:
-            return 0
-        return query.max_count(total)

@@ -1,10 +1,10 @@
 """The Redis commands for sorted sets. A missing key counts as an empty sorted set."""
 
 import math
-from collections.abc import Set
+from collections.abc import Sequence, Set
 
 from gossip.frontends.redis.commands import collection
-from gossip.frontends.redis.commands.collection import Edit, read
+from gossip.frontends.redis.commands.collection import Edit, fields_of, read
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.sorted_set_arguments import (
     Query,
@@ -15,8 +15,10 @@ from gossip.frontends.redis.commands.sorted_set_arguments import (
 )
 from gossip.frontends.redis.resp.bulk_strings import NAMES, NAMES_AND_VALUES, ScoredMembers, StoredStrings
 from gossip.frontends.redis.resp.replies import NULL_ARRAY, CommandError, Reply
-from gossip.store.entries.sorted_set import SortedSet
+from gossip.store.entries.collection import Fields
+from gossip.store.entries.sorted_set import Range, SortedSet
 from gossip.store.entries.value_types import SORTED_SET
+from gossip.store.errors import WriteRefused
 
 _MAX_CHECKED_BYTES = 4096
 """The largest sorted set whose scores and order each write validates, which takes a few percent of its CPU."""
@@ -67,6 +69,15 @@ def zrange(database: Database, name: bytes, *args: bytes, syntax: RangeSyntax) -
     found = query.find(_read(database, name)).detached()
     found.check()
     return ScoredMembers(found) if with_scores else StoredStrings(found, NAMES)
+
+
+def peek_range(database: Database, args: Sequence[bytes], syntax: RangeSyntax) -> Range:
+    """Returns the range of `zrange` for an estimate, without counting a read; an empty one if `zrange` would fail."""
+    try:
+        query, _ = syntax.parse(args[1:])
+        return query.find(SortedSet(fields_of(database.peek(args[0]), SORTED_SET)))
+    except WriteRefused:
+        return SortedSet(Fields()).all()
 
 
 def zscan(database: Database, name: bytes, cursor: bytes, *options: bytes) -> Reply:

@@ -7,8 +7,9 @@ from gossip.frontends.redis.commands.collection import peek_fields
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.estimates import random_count
 from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
+from gossip.frontends.redis.commands.sorted_sets import peek_range
 from gossip.frontends.redis.commands.spec import Args
-from gossip.store.entries.work import Work, work_to_decode, work_to_find, work_to_sample
+from gossip.store.entries.work import Work, is_slow_work, is_small, work_to_decode, work_to_find, work_to_sample
 
 
 def searches(database: Database, args: Args, keys: slice, count: int) -> Work:
@@ -35,6 +36,12 @@ def random_fields(database: Database, args: Args, writes: bool) -> Work:
 
 
 def members_in_range(database: Database, args: Args, syntax: RangeSyntax) -> Work:
-    """Estimates ZRANGE or a variant, which counts its way to a range, and decodes only that."""
+    """Estimates ZRANGE or a variant, which counts its way to a range, and decodes only that.
+
+    The arguments tell neither how many members lie between two scores, nor how long they are. So this finds the range,
+    unless that is slow itself.
+    """
     members = peek_fields(database, args[0])
-    return work_to_find(members, 1) + work_to_decode(members, syntax.max_count(args[1:], len(members)))
+    work = work_to_find(members, 1)
+    decoded = members if is_small(members) or is_slow_work(work) else peek_range(database, args, syntax)
+    return work + work_to_decode(decoded, len(decoded))
