@@ -19,7 +19,7 @@ import io
 import random
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
-from itertools import chain, compress, islice, repeat
+from itertools import chain, compress, islice, pairwise, repeat
 
 from gossip.container.allocator import join_next_version
 from gossip.store.errors import WriteRefused
@@ -237,11 +237,22 @@ class Fields:
                     if len(starts) == count:
                         break
             if len(starts) == count:
-                return self.concatenate(self.from_parts(1, self.encoded[at : self._end_of_field(at)]) for at in starts)
+                return self._fields_at(starts)
+        if count <= MAX_SEARCHES and self.size > SPAN_BYTES:
+            return self._fields_at(self._offsets_of(sorted(rng.sample(range(len(self)), count))))
         return self.select(_random_mask(len(self), count, rng))
 
+    def _offsets_of(self, ascending_indexes: Iterable[int]) -> Iterator[int]:
+        offset = FIRST_OFFSET
+        for previous, index in pairwise([0, *ascending_indexes]):
+            offset = self.skip(offset, index - previous)
+            yield offset
+
+    def _fields_at(self, offsets: Iterable[int]) -> "Fields":
+        return self.concatenate(self.from_parts(1, self.encoded[at : self._end_of_field(at)]) for at in offsets)
+
     def tries_to_sample(self, count: int) -> int | None:
-        """Returns about how many random offsets `sample` tries for `count` fields; None if it walks over all fields."""
+        """Returns about how many random offsets `sample` tries for `count` fields; None if it tries none."""
         # A random offset is the start of a field once in so many tries, so a few fields are found without a walk.
         # A try takes about as long as a walk over four fields.
         tries = count * len(self.encoded) // max(1, len(self))

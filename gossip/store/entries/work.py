@@ -21,6 +21,8 @@ MAX_SHORT_WORK: Work = 4_000_000
 
 _FIELD_WORK: Work = MAX_SHORT_WORK // 1_000
 """The work to decode one field and to encode it for a reply, however short the field is."""
+_TRY_WORK: Work = 500
+"""The work to try whether a field starts at a random offset."""
 
 
 def is_slow_work(work: Work) -> bool:
@@ -45,5 +47,8 @@ def work_to_decode(fields: Fields | Range, count: int) -> Work:
 
 def work_to_sample(fields: Fields, count: int) -> Work:
     """Returns the work to choose and decode `count` random fields of a collection, perhaps with repetitions."""
-    tries = fields.tries_to_sample(count)
-    return work_to_decode(fields, max(count, len(fields))) if tries is None else tries * _FIELD_WORK
+    if (tries := fields.tries_to_sample(count)) is not None:
+        return tries * _TRY_WORK + work_to_decode(fields, count)
+    if count <= MAX_SEARCHES:
+        return work_to_find(fields, 1) + work_to_decode(fields, count)
+    return work_to_decode(fields, max(count, len(fields)))
