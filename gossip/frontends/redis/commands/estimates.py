@@ -32,6 +32,14 @@ def whole_values(database: Database, names: Sequence[bytes]) -> int:
     return size * len(names) // len(sampled) if size else 0
 
 
+def bytes_in_range(database: Database, args: Sequence[bytes]) -> int:
+    """Estimates GETRANGE."""
+    name, first, last = args
+    if not (is_integer(first) and is_integer(last)):
+        return 0
+    return len(range(database.stored_bytes(database.key(name)))[int(first) : int(last)]) + _OBJECT_BYTES
+
+
 def named_fields(database: Database, args: Sequence[bytes], fields: slice) -> int:
     """Estimates a command such as SADD, which decodes its collection only if it names many fields."""
     if len(args[fields]) > MAX_SEARCHES:

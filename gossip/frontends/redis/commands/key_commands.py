@@ -46,6 +46,7 @@ from gossip.keyspace.effect import (
 )
 from gossip.store.entries.collection import encoded_bytes
 from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
+from gossip.store.entries.work import Work
 
 Handler = Callable[..., Reply]
 
@@ -162,15 +163,16 @@ def _range(syntax: RangeSyntax) -> CommandSpec:
     )
 
 
-def _combine(operation: sets.Operation) -> CommandSpec:
+def _combine(operation: sets.Operation, work: Callable[..., Work]) -> CommandSpec:
     """Returns the row of SUNION, SINTER or SDIFF."""
-    return _all_fields(_read(partial(sets.combine, operation=operation), 1, ANY_NUMBER, ALL_ARGS))
+    row = _read(partial(sets.combine, operation=operation), 1, ANY_NUMBER, ALL_ARGS)
+    return _whole_values(row)._replace(value_work=partial(work, keys=ALL_ARGS))
 
 
-def _combine_and_store(operation: sets.Operation) -> CommandSpec:
+def _combine_and_store(operation: sets.Operation, work: Callable[..., Work]) -> CommandSpec:
     """Returns the row of SUNIONSTORE, SINTERSTORE or SDIFFSTORE."""
-    run = partial(sets.combine_and_store, operation=operation)
-    return _all_fields(_atomic(run, 2, ANY_NUMBER, _sum_of_sources, ALL_ARGS))
+    row = _atomic(partial(sets.combine_and_store, operation=operation), 2, ANY_NUMBER, _sum_of_sources, ALL_ARGS)
+    return _whole_values(row)._replace(value_work=partial(work, keys=_LATER_ARGS))
 
 
 def _effect_of_set(args: Args) -> Effect:
@@ -272,7 +274,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"GET": _whole_values(_read(strings.get, 1, 1)),
     b"MGET": _whole_values(_read(many_keys.mget, 1, ANY_NUMBER, ALL_ARGS)),
     b"STRLEN": _read(strings.strlen, 1, 1),
-    b"GETRANGE": _whole_values(_read(strings.getrange, 3, 3)),
+    b"GETRANGE": _read(strings.getrange, 3, 3)._replace(memory=estimates.bytes_in_range),
     b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex)),
     b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
     b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
@@ -317,14 +319,16 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
     b"SPOP": _random_fields(_atomic(sets.spop, 1, ANY_NUMBER)),
     b"SMOVE": _searches(_atomic(sets.smove, 3, 3, _moved_member, _FIRST_TWO_ARGS), count=2),
-    b"SUNION": _combine(sets.union),
-    b"SINTER": _combine(sets.intersection),
-    b"SDIFF": _combine(sets.difference),
+    b"SUNION": _combine(sets.union, value_work.all_fields),
+    b"SINTER": _combine(sets.intersection, value_work.intersection),
+    b"SDIFF": _combine(sets.difference, value_work.difference),
     # The option LIMIT and its number count as keys too, which only locks more than needed.
-    b"SINTERCARD": _all_fields(_read(sets.sintercard, 2, ANY_NUMBER, _LATER_ARGS)),
-    b"SUNIONSTORE": _combine_and_store(sets.union),
-    b"SINTERSTORE": _combine_and_store(sets.intersection),
-    b"SDIFFSTORE": _combine_and_store(sets.difference),
+    b"SINTERCARD": _whole_values(_read(sets.sintercard, 2, ANY_NUMBER, _LATER_ARGS))._replace(
+        value_work=value_work.intersection_size
+    ),
+    b"SUNIONSTORE": _combine_and_store(sets.union, value_work.all_fields),
+    b"SINTERSTORE": _combine_and_store(sets.intersection, value_work.intersection),
+    b"SDIFFSTORE": _combine_and_store(sets.difference, value_work.difference),
     # Sorted sets
     b"ZCARD": _read(sorted_sets.zcard, 1, 1),
     b"ZCOUNT": _searches(_read(sorted_sets.zcount, 3, 3), count=1),

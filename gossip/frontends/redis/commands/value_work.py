@@ -3,12 +3,14 @@
 The command table names each command's estimate (`CommandSpec.value_work`). An estimate counts no cache hit.
 """
 
+from gossip.frontends.redis.commands.arguments import is_integer
 from gossip.frontends.redis.commands.collection import peek_fields
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.estimates import random_count
 from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
 from gossip.frontends.redis.commands.sorted_sets import peek_range
 from gossip.frontends.redis.commands.spec import Args
+from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.work import Work, is_slow_work, is_small, work_to_decode, work_to_find, work_to_sample
 
 
@@ -26,6 +28,29 @@ def all_fields(database: Database, args: Args, keys: slice) -> Work:
     """Estimates a command such as HGETALL, which decodes the whole collection of each of its keys."""
     collections = (peek_fields(database, name) for name in args[keys])
     return sum(work_to_decode(fields, len(fields)) for fields in collections)
+
+
+def intersection(database: Database, args: Args, keys: slice) -> Work:
+    """Estimates SINTER or SINTERSTORE, which looks up the members of the smallest set in the other sets."""
+    return _lookups(*sorted((peek_fields(database, name) for name in args[keys]), key=len))
+
+
+def intersection_size(database: Database, args: Args) -> Work:
+    """Estimates SINTERCARD, whose first argument is the number of its keys."""
+    count = int(args[0]) if is_integer(args[0]) else 0
+    return intersection(database, args, slice(1, 1 + count)) if count > 0 else 0
+
+
+def difference(database: Database, args: Args, keys: slice) -> Work:
+    """Estimates SDIFF or SDIFFSTORE, which looks up the members of the first set in the other sets."""
+    return _lookups(*(peek_fields(database, name) for name in args[keys]))
+
+
+def _lookups(first: Fields, *others: Fields) -> Work:
+    # A difference decodes a set of a few members, to look them up in the first set instead.
+    decoded = [first, *(other for other in others if len(other) <= MAX_SEARCHES)]
+    work = sum(work_to_decode(fields, len(fields)) for fields in decoded)
+    return work + sum(work_to_find(other, len(first)) for other in others)
 
 
 def random_fields(database: Database, args: Args, writes: bool) -> Work:
