@@ -297,7 +297,9 @@ class Fields:
 
     def skip(self, offset: int, count: int) -> int:
         """Returns the offset that is `count` fields after a field's offset, or before it for a negative `count`."""
-        if not count:
+        if 0 <= count <= MAX_SEARCHES:  # fewer calls than the halving steps below
+            for _ in range(count):
+                offset = self._end_of_field(offset)
             return offset
         encoded, step = self.encoded, _SKIP_BYTES
         while count < 0 and offset > FIRST_OFFSET:

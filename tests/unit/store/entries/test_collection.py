@@ -107,3 +107,12 @@ def test_json_shows_binary_data_in_base64(value_type, fields, expected):
 def test_json_of_the_shortest_binary_fields_stays_within_its_bound():
     encoded = Fields.of({bytes([byte]): b"\xff" for byte in range(128, 240)}).encoded
     assert len(json.dumps(to_json(entry_of(encoded)))) <= MAX_JSON_GROWTH * len(encoded)
+
+
+@pytest.mark.parametrize("count", [1, 16])
+def test_few_samples_of_long_fields_are_distinct_and_reach_each_field(count):
+    pairs = {b"%d" % number: bytes(1000 * (number % 2)) for number in range(40)}
+    fields, rng = Fields.of(pairs), random.Random(1)
+    samples = [dict(fields.sample(count, rng).items()) for _ in range(400 // count)]
+    assert {*map(len, samples)} == {count}
+    assert {pair for sample in samples for pair in sample.items()} == pairs.items()
