@@ -19,7 +19,7 @@ Work = int
 MAX_SHORT_WORK: Work = 4_000_000
 """A few milliseconds. It covers a change of one field in a collection of the default MAX_VALUE_BYTES."""
 
-_FIELD_WORK: Work = MAX_SHORT_WORK // 1_000
+_FIELD_WORK: Work = 1_000
 """The work to decode one field and to encode it for a reply, however short the field is."""
 _TRY_WORK: Work = 500
 """The work to try whether a field starts at a random offset."""

@@ -9,7 +9,7 @@ from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.estimates import random_count
 from gossip.frontends.redis.commands.sorted_set_arguments import RangeSyntax
 from gossip.frontends.redis.commands.sorted_sets import peek_range
-from gossip.frontends.redis.commands.spec import Args
+from gossip.frontends.redis.commands.spec import READ_WORK, Args
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.work import Work, is_slow_work, is_small, work_to_decode, work_to_find, work_to_sample
 
@@ -56,7 +56,9 @@ def _lookups(first: Fields, *others: Fields) -> Work:
 def random_fields(database: Database, args: Args, writes: bool) -> Work:
     """Estimates a command such as SRANDMEMBER. A write then finds the chosen fields, to remove them."""
     fields, count = peek_fields(database, args[0]), random_count(args)
-    count = -count if count < 0 else min(count, len(fields))
+    if count < 0:  # the reply has an object for each element, like that of MGET
+        return work_to_sample(fields, -count) + READ_WORK * -count
+    count = min(count, len(fields))
     return work_to_sample(fields, count) + (work_to_find(fields, count) if writes else 0)
 
 
