@@ -194,3 +194,100 @@ def test_transaction_acquires_memory_for_each_copy_of_a_field(fields: str, megab
         monkeypatch.setattr(Account, "acquire_share", lambda _, size, is_slow: shares.append(size))
         client.pipeline(transaction([["HSET", "other", "a", 1], *(["HGET", "h", field] for field in fields.split())]))
     assert max(shares) // 1_000_000 == megabytes
+
+
+# A small result from a large value
+
+
+def with_members(names: list[bytes], nodes: int = 2) -> Cluster:
+    """Returns nodes whose `h`, `s` and `z` have these members, scored by their index. The set `few` has the first."""
+    cluster, numbers = Cluster(nodes), {name: b"%d" % number for number, name in enumerate(names)}
+    for key, fields, value_type in (
+        (b"h", numbers, HASH),
+        (b"s", dict.fromkeys(names, b""), SET),
+        (b"z", numbers, SORTED_SET),
+        (b"few", {names[0]: b""}, SET),
+    ):
+        cluster.write(key, Fields.of(fields).encoded, make_attributes(persistent=True, value_type=value_type))
+    return cluster
+
+
+def padded(count: int, length: int) -> list[bytes]:
+    return [(b"%d" % number).ljust(length, b".") for number in range(count)]
+
+
+@needs_lupa
+@pytest.mark.parametrize(("high", "count", "reserved"), [(7, 3, ["a z"]), ("inf", 4995, ["a z", "z"])])
+def test_script_leaves_its_group_only_for_a_wide_range(high, count: int, reserved: list, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.frontends.redis.scripts.limits.MAX_BRIEF_SECONDS", 60)
+    cluster = with_members(padded(5000, 8))
+    script = "redis.call('ZADD', KEYS[1], 0, 'new') return #redis.call('ZRANGEBYSCORE', KEYS[1], 5, ARGV[1])"
+    assert ask(cluster, [("SADD", "a", 1), ("EVAL", script, 1, "z", high)]) == [1, count]
+    assert cluster.reserved == reserved
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ZRANGEBYSCORE z 5 7",
+        "ZRANGEBYSCORE z 5 7 LIMIT 0 5",
+        "ZRANGEBYSCORE z 5 7 LIMIT 0 5000",
+        "ZRANGEBYSCORE z 0 inf LIMIT 4998 -1",
+        "ZRANGE z 7 5 BYSCORE REV",
+        "ZRANGE z 5 7",
+        "SRANDMEMBER s 12",
+        "SRANDMEMBER s 16",
+        "HRANDFIELD h -16",
+        "SINTER s few",
+        "SINTERCARD 2 s few LIMIT 1",
+        "SINTERSTORE h s few",
+        "SDIFF few s",
+    ],
+)
+def test_small_result_from_a_large_value_shares_its_group(line: str, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.atomic.group.MAX_RUN_SECONDS", 60)
+    cluster = with_members(padded(5000, 90))
+    ask(cluster, [("SADD", "a", 1), *transaction([line.split(), ("SADD", "a", 2)])])
+    assert len(cluster.reserved) == 1
+
+
+@pytest.mark.parametrize(("members", "groups"), [(800, 1), (5000, 4)])
+def test_walks_over_hundreds_of_fields_share_a_group(members: int, groups: int, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.atomic.group.MAX_RUN_SECONDS", 60)
+    cluster = with_members(padded(members, 8))
+    ask(cluster, transaction([("HSCAN", "h", 0, "MATCH", "x"), ("HINCRBY", "a", "n", 1)]) * 4)
+    assert len(cluster.reserved) == groups
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ZRANGEBYSCORE z 0 99",
+        "ZRANGEBYSCORE z 0 inf LIMIT 0 100",
+        "ZRANGE z 0 99",
+        "ZRANGEBYSCORE z 100 inf",
+        "SDIFF s few s",
+        "SINTERSTORE few s s",
+    ],
+)
+def test_few_long_members_and_many_short_ones_get_a_thread(line: str, searches: Searches) -> None:
+    ask(with_members(padded(100, 8000) + padded(9000, 4), nodes=1), [line.split()])
+    assert searches.longer_than(2_000_000) == {}
+
+
+@pytest.mark.parametrize(
+    ("line", "kilobytes"),
+    [
+        ("ZRANGEBYSCORE z 200 202", 0),
+        ("ZRANGE z 0 9", 161),
+        ("ZRANGE z 0 -1", 1728),
+        ("GETRANGE text -5 -1", 0),
+        ("GETRANGE text 0 -1", 500),
+    ],
+)
+def test_range_acquires_memory_for_its_own_bytes(line: str, kilobytes: int, monkeypatch) -> None:
+    cluster, shares = with_members(padded(100, 8000) + padded(1000, 4), nodes=1), []
+    ask(cluster, [("SET", "text", bytes(500_000))])
+    monkeypatch.setattr(Account, "acquire_share", lambda _, size, is_slow: shares.append(size))
+    ask(cluster, transaction([line.split()]))
+    assert max(shares) // 1000 == kilobytes
