@@ -10,20 +10,25 @@ over the samples, and is below 1 if this checkout is cheaper. The interval holds
 
 A row whose requests fail shows the error, and makes the exit status 1. With the defaults, the comparison takes about
 three minutes.
+
+With --commands, the rows are those of the whole Redis command table (`command_cases.py`): on values of three sizes,
+plain, in a transaction and in a script, with 24 clients at three nodes. Each row gets one short sample, and only a
+suspect gets more. The table lists the rows that take over 1.5 times the other version's CPU, and any such row makes the
+exit status 1.
 """
 
 import math
 import os
 import tempfile
-from collections.abc import Callable, Generator, Sequence
-from contextlib import ExitStack, closing
-from itertools import cycle, groupby, islice
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from itertools import cycle, groupby, islice, product
 from pathlib import Path
 from statistics import median
 from time import perf_counter, sleep
 from typing import NamedTuple
 
-from bench import servers, workloads
+from bench import command_cases, servers, workloads
 from bench.common import argument_parser, machine, print_cells, print_table_head
 from bench.load import BadReply, Connection, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
@@ -31,6 +36,10 @@ from tests.support.nodes import ROOT
 
 SAMPLE_SECONDS = 0.1
 WARM_UP_SAMPLES = 3
+
+MAX_RATIO, SUSPECT_RATIO = 1.5, 1.3
+"""A command is listed above the first ratio. It gets further samples while their median is above the second."""
+COMMAND_CLIENTS_PER_NODE, COMMAND_SAMPLE_SECONDS = 8, 0.04
 
 
 class Row(NamedTuple):
@@ -63,6 +72,28 @@ ROWS = [
 ]
 
 
+class CommandRow(NamedTuple):
+    """One line of the comparison with --commands."""
+
+    case: str
+    form: str
+    members: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.case}, {self.form}, {self.members} members"
+
+
+def command_rows(sizes: Sequence[int]) -> list[CommandRow]:
+    """Returns a row for each case in each of its forms, and for each size that matters to it."""
+    cases = [*product(command_cases.ON_KEYS, command_cases.FORMS), *product(command_cases.ONLY_PLAIN, ["plain"])]
+    return [
+        CommandRow(case, form, members)
+        for case, form in cases
+        for members in (sizes if command_cases.has_size(case) else sizes[:1])
+    ]
+
+
 Side = tuple[servers.Cluster, Workload]
 Samples = Generator[list[float], None, None]
 """An endless series of samples, each with the seconds of CPU time per operation of each side."""
@@ -93,12 +124,12 @@ def sample_in_step(row: Row, sides: Sequence[Side]) -> Samples:
             yield [(cpu_of(cluster) - then) / operations for (cluster, _), then in zip(sides, before, strict=True)]
 
 
-def sample_in_turns(row: Row, sides: Sequence[Side]) -> Samples:
-    """Runs the row's closed-loop clients at one side after the other, in alternating order."""
+def sample_in_turns(sides: Sequence[Side], clients: int, nodes: int = 1, seconds: float = SAMPLE_SECONDS) -> Samples:
+    """Runs closed-loop clients at each of the first nodes of one side after the other, in alternating order."""
 
     def take_turn(cluster: servers.Cluster, load: Workload) -> float:
         before = cpu_of(cluster)
-        run = run_closed_loop(cluster.ports[load.protocol][:1] * row.clients, load, SAMPLE_SECONDS)
+        run = run_closed_loop(cluster.ports[load.protocol][:nodes] * clients, load, seconds)
         return (cpu_of(cluster) - before) / len(run.latencies)
 
     while True:
@@ -111,7 +142,7 @@ def take_samples(row: Row, clusters: Sequence[servers.Cluster], count: int) -> l
     sides = [(cluster, row.make_workload()) for cluster in clusters]
     for cluster, load in sides:
         cluster.preload(load.protocol)
-    with closing((sample_in_step if row.clients == 1 else sample_in_turns)(row, sides)) as series:
+    with closing(sample_in_step(row, sides) if row.clients == 1 else sample_in_turns(sides, row.clients)) as series:
         samples = [*islice(series, WARM_UP_SAMPLES, WARM_UP_SAMPLES + count)]
     if unacked := sum(cluster.unacked_writes() for cluster in clusters):
         raise BadReply(f"{unacked:.0f} writes got too few acks in time")
@@ -125,40 +156,91 @@ def compare_row(row: Row, clusters: Sequence[servers.Cluster], count: int) -> bo
     except BadReply as error:
         print_cells(row.name, f"FAILED: {error}")
         return False
-    ratios = sorted(this / other for this, other in samples)
+    print_row(row.name, samples)
+    return True
+
+
+def median_ratio(samples: Iterable[list[float]]) -> float:
+    return median(this / other for this, other in samples)
+
+
+def print_row(name: str, samples: Sequence[list[float]]) -> None:
+    ratios, count = sorted(this / other for this, other in samples), len(samples)
     outside = max(0, math.floor(count / 2 - math.sqrt(count)))  # the ranks of the sign test
     micros = (f"{median(column) * 1e6:,.0f}" for column in zip(*samples, strict=True))
-    print_cells(row.name, *micros, f"{median(ratios):.2f}", f"{ratios[outside]:.2f} to {ratios[-1 - outside]:.2f}")
-    return True
+    print_cells(name, *micros, f"{median(ratios):.2f}", f"{ratios[outside]:.2f} to {ratios[-1 - outside]:.2f}")
+
+
+def take_while_suspect(series: Iterable[list[float]], max_count: int) -> list[list[float]]:
+    """Returns samples until their median ratio clears the row, or until there are `max_count`."""
+    samples = []
+    for sample in islice(series, max_count):
+        samples.append(sample)
+        if median_ratio(samples) <= SUSPECT_RATIO:
+            break
+    return samples
+
+
+def compare_command(row: CommandRow, clusters: Sequence[servers.Cluster], count: int, is_chosen: bool) -> bool:
+    """Returns whether a row is valid and within `MAX_RATIO`. Prints it if it is not, or if the user has chosen it."""
+    sides = [(cluster, command_cases.workload(*row)) for cluster in clusters]
+    try:
+        for cluster in clusters:
+            with Connection(cluster.ports["redis"][0], command_cases.preparation(row.case, row.members)) as connection:
+                connection.round_trip()
+        series = sample_in_turns(sides, COMMAND_CLIENTS_PER_NODE, nodes=3, seconds=COMMAND_SAMPLE_SECONDS)
+        samples = [*islice(series, count)] if is_chosen else take_while_suspect(series, count)
+    except BadReply as error:
+        print_cells(row.name, f"FAILED: {error}")
+        return False
+    passes = median_ratio(samples) <= MAX_RATIO
+    if is_chosen or not passes:
+        print_row(row.name, samples)
+    return passes
+
+
+@contextmanager
+def clusters_of(roots: Sequence[Path], nodes: int, has_secret: bool) -> Iterator[list[servers.Cluster]]:
+    """Runs a cluster of each version."""
+    with ExitStack() as stack:
+        yield [stack.enter_context(servers.cluster(nodes, root=root, has_secret=has_secret)) for root in roots]
 
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("compare", __doc__)
     parser.add_argument("other", help="a git revision, or a folder that contains gossipcar.py")
-    parser.add_argument("--samples", type=int, default=60, help="samples for each row; default 60")
+    parser.add_argument("--commands", action="store_true", help="go through the Redis command table")
+    parser.add_argument(
+        "--members", type=int, nargs="+", help="with --commands: the sizes, in members of 50 bytes; default 10 800 5000"
+    )
+    parser.add_argument("--samples", type=int, help="samples for each row; default 60, or 11 with --commands")
     parser.add_argument("--no-secret", action="store_true", help="run the nodes without a peer secret")
     parser.add_argument(
         "--only", action="append", metavar="SUBSTRING", help="measure only rows whose name contains this; repeatable"
     )
     options = parser.parse_args(arguments)
-    rows = [row for row in ROWS if any(text.lower() in row.name.lower() for text in options.only or [""])]
+    if options.members and not options.commands:
+        parser.error("--members needs --commands")
+    all_rows = command_rows(options.members or [10, 800, 5000]) if options.commands else ROWS
+    rows = [row for row in all_rows if any(text.lower() in row.name.lower() for text in options.only or [""])]
     if not rows:
         wanted = " or ".join(map(repr, options.only))
-        parser.error(f"no row contains {wanted}; the rows are:\n" + "\n".join(row.name for row in ROWS))
-    if options.samples < 1:
+        parser.error(f"no row contains {wanted}; the rows are:\n" + "\n".join(row.name for row in all_rows))
+    if options.samples is not None and options.samples < 1:
         parser.error("--samples must be at least 1")
     print(f"{machine()}; this checkout beside {options.other}")
     cores, valid = os.sched_getaffinity(0), []
     with tempfile.TemporaryDirectory() as scratch:
         roots = ROOT, servers.find_code(options.other, Path(scratch))
         print_table_head(["workload"], ["CPU per operation, µs", "other", "ratio", "interval"])
-        for (nodes, clients), group in groupby(rows, lambda row: (row.nodes, row.clients)):
-            os.sched_setaffinity(0, {max(cores)} if clients == 1 else cores)  # the nodes inherit it
-            with ExitStack() as stack:
-                clusters = [
-                    stack.enter_context(servers.cluster(nodes, root=root, has_secret=not options.no_secret))
-                    for root in roots
-                ]
-                valid += [compare_row(row, clusters, options.samples) for row in group]
+        if options.commands:
+            with clusters_of(roots, 3, not options.no_secret) as clusters:
+                valid = [compare_command(row, clusters, options.samples or 11, bool(options.only)) for row in rows]
+            print(f"\n{sum(valid)} of {len(rows)} rows take at most {MAX_RATIO} times the CPU")
+        else:
+            for (nodes, clients), group in groupby(rows, lambda row: (row.nodes, row.clients)):
+                os.sched_setaffinity(0, {max(cores)} if clients == 1 else cores)  # the nodes inherit it
+                with clusters_of(roots, nodes, not options.no_secret) as clusters:
+                    valid += [compare_row(row, clusters, options.samples or 60) for row in group]
     if not all(valid):
         raise SystemExit(1)

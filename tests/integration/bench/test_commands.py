@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from bench import atomic
+from bench import atomic, compare
 from bench.__main__ import SUBCOMMANDS
 from bench.rivals.installation import missing_packages
 from tests.support.netns.network import namespaces_or_skip
@@ -88,6 +88,18 @@ def test_default_run_prints_the_headline_table():
 def test_compare_measures_only_the_chosen_rows():
     _, rows = table(bench("compare", str(ROOT), "--only=set nx", "--samples=1"))
     assert [row[0] for row in rows] == ["SET NX", "SET NX, 8 clients"]
+
+
+@pytest.mark.release
+def test_compare_measures_a_command_in_each_form(monkeypatch, capsys):
+    monkeypatch.setattr(compare, "MAX_RATIO", 0)
+    with pytest.raises(SystemExit, match="1"):
+        compare.main([str(ROOT), "--commands", "--only=zcard", "--members=20", "--samples=1"])
+    _, rows = table(capsys.readouterr().out)
+    assert [row[0] for row in rows] == [
+        f"ZCARD zset, {form}, 20 members" for form in ("plain", "transaction", "script")
+    ]
+    assert len(rows[0]) == 5
 
 
 def test_help_lists_each_subcommand():
