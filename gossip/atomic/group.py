@@ -21,7 +21,7 @@ from gossip.atomic.messages import fit_one_reservation
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
-from gossip.store.entries.work import is_slow_work
+from gossip.store.entries.work import MAX_SHORT_WORK
 from gossip.store.errors import WriteRefused, detached
 
 MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
@@ -30,6 +30,10 @@ MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
 MAX_RUN_SECONDS, MAX_USED_BYTES = 0.02, 2 * 2**20
 """A group defers its remaining jobs once it has used this much CPU time, or values of this many bytes. Wall time would
 cut the groups of a throttled pod short, which needs large ones most."""
+
+MAX_GROUP_WORK = 2 * MAX_SHORT_WORK
+"""A group also defers its remaining jobs after this much work, about half of `MAX_RUN_SECONDS`. Estimates take each
+search for a miss, so with less, a group's round trips would take more CPU than its jobs."""
 
 MAX_SHARED_REFUSALS = 2
 """After this many refusals, a job is reserved with its own keys only, because a vote doesn't say which key is busy."""
@@ -109,7 +113,7 @@ class Group:
                 work += draft.command_work
                 # A script that is alone may have written more than the scheduler's thread should store and encode.
                 self.is_slow = self.is_slow or (job.is_script and used_bytes >= MAX_USED_BYTES)
-                if value_bytes >= MAX_USED_BYTES or is_slow_work(work) or cpu_seconds() >= ends_at:
+                if value_bytes >= MAX_USED_BYTES or work > MAX_GROUP_WORK or cpu_seconds() >= ends_at:
                     break
         return wanted - self.keys
 

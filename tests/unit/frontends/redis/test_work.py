@@ -154,7 +154,7 @@ def test_commands_of_a_pipeline_add_up(commands: list, searches: Searches) -> No
 
 def test_jobs_of_a_group_add_up(searches: Searches) -> None:
     assert ask(fill(Cluster(2), kilobytes=80), repeated("SREM s" + " #" * 16, 20)) == [0] * 20
-    assert searches.longer_than(MAX_BYTES) == {}
+    assert searches.longer_than(2 * MAX_BYTES) == {}
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
@@ -251,11 +251,11 @@ def test_small_result_from_a_large_value_shares_its_group(line: str, monkeypatch
     assert len(cluster.reserved) == 1
 
 
-@pytest.mark.parametrize(("members", "groups"), [(800, 1), (5000, 4)])
+@pytest.mark.parametrize(("members", "groups"), [(800, 1), (5000, 8)])
 def test_walks_over_hundreds_of_fields_share_a_group(members: int, groups: int, monkeypatch) -> None:
     monkeypatch.setattr("gossip.atomic.group.MAX_RUN_SECONDS", 60)
     cluster = with_members(padded(members, 8))
-    ask(cluster, transaction([("HSCAN", "h", 0, "MATCH", "x"), ("HINCRBY", "a", "n", 1)]) * 4)
+    ask(cluster, transaction([("HSCAN", "h", 0, "MATCH", "x"), ("HINCRBY", "a", "n", 1)]) * 8)
     assert len(cluster.reserved) == groups
 
 
