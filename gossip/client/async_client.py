@@ -2,13 +2,14 @@
 
 import asyncio
 import os
+import select
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Literal, TypeVar
 
 from .background import Callback, EventStream, MirroredKeys
-from .client import is_idle, run
+from .client import run
 from .computing import ComputingOperations
 from .connections import Connections
 from .keeper import Keeper
@@ -34,11 +35,8 @@ class AsyncioStream:
     def is_open(self) -> bool:
         if self._transport.is_closing():
             return False
-        # Ask the socket, because the event loop may not have run since the node closed the connection. The transport's
-        # own socket object has no `recv`.
-        with suppress(OSError), self._transport.get_extra_info("socket").dup() as duplicate:
-            return is_idle(duplicate)
-        return False
+        # Ask the socket, because the event loop may not have run since the node closed the connection.
+        return not _is_readable(self._transport.get_extra_info("socket").fileno())
 
     def send(self, data: bytes) -> None:
         self._transport.write(data)
@@ -48,6 +46,15 @@ class AsyncioStream:
 
     def close(self) -> None:
         run(self._open.aclose())
+
+
+def _is_readable(descriptor: int) -> bool:
+    """Returns whether a socket has input, or has ended. A transport's socket object has no `recv` to find that out."""
+    if not hasattr(select, "poll"):  # Windows; elsewhere, `select` fails for descriptors from 1,024 on
+        return bool(select.select([descriptor], [], [], 0)[0])
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator[None, None]:

@@ -53,7 +53,7 @@ The bytes of pushes with and without a cached encoding count apart, so that larg
 
 ACK_DELAY_SECONDS = 0.25
 """Maximum seconds for which an ack that isn't urgent stays unread. After half this time, the thread reads it if it
-wakes for another reason."""
+has woken for another reason, once it has sent its pushes."""
 
 
 class Links:
@@ -133,8 +133,8 @@ class Links:
                 link.add(push)
         if is_urgent:
             self._urgent.add(link)
-        elif self._deferred_until == math.inf:
-            self._deferred_until = time.monotonic() + ACK_DELAY_SECONDS
+        else:
+            self._defer_acks()
         if link.socket:
             self._writable[link] = None
         elif link not in self._connecting:
@@ -143,7 +143,7 @@ class Links:
     def poll(self, until: float) -> None:
         """Sends the queued pushes, and waits for acks or a call of `wake`, at most until `until` (monotonic
         seconds)."""
-        now = time.monotonic()
+        now, has_pushes = time.monotonic(), bool(self._writable)
         for link in [*self._writable]:
             until = min(until, self._write(link, now))
         if self._unconnected:
@@ -151,6 +151,7 @@ class Links:
         if len(self._connected) > MAX_IDLE_LINKS_IF_CROWDED and self._is_crowded():
             self._close_idle(sum(link.is_idle for link in self._connected) - MAX_IDLE_LINKS_IF_CROWDED)
         until = now if self._failed else min(until, self._check_at)
+        has_new_deferred_acks = has_pushes and self._defers_acks
         ready = self._wait(until, now)
         now = time.monotonic()
         for descriptor, events in ready:
@@ -163,6 +164,8 @@ class Links:
         # Acks are read first, as they may have been deferred, or have arrived while this process was paused.
         if now >= self._check_at and self._deferred_until == math.inf:
             self._check_timeouts(now)
+        if has_new_deferred_acks:  # they may not have arrived when the earlier ones were read
+            self._defer_acks()
         while self._failed:
             self._failed.popleft().on_ack(None)
 
@@ -175,17 +178,26 @@ class Links:
 
     # Sending and receiving
 
+    def _defer_acks(self) -> None:
+        if self._deferred_until == math.inf:
+            self._deferred_until = time.monotonic() + ACK_DELAY_SECONDS
+
+    @property
+    def _defers_acks(self) -> bool:
+        # Pushes that wait for a socket, or for room on one, may depend on any ack.
+        return self._deferred_until < math.inf and not (self._urgent or self._writable or self._unconnected)
+
     def _wait(self, until: float, now: float) -> list[tuple[int, int]]:
         """Waits at most until `until`, and returns the ready (descriptor, events); none while acks are deferred.
 
         Times are in monotonic seconds.
         """
-        # Pushes that wait for a socket, or for room on one, may depend on any ack.
-        if self._deferred_until < math.inf and not (self._urgent or self._writable or self._unconnected):
-            with suppress(queue.Empty):
-                self._wake_ups.get(timeout=max(0.0, min(until, self._deferred_until) - now))
-            if time.monotonic() < min(self._deferred_until - ACK_DELAY_SECONDS / 2, self._check_at):
-                return []
+        if self._defers_acks:
+            if now < self._deferred_until - ACK_DELAY_SECONDS / 2:
+                with suppress(queue.Empty):
+                    self._wake_ups.get(timeout=max(0.0, min(until, self._deferred_until) - now))
+                if time.monotonic() < min(self._deferred_until, self._check_at):
+                    return []
             until = self._check_at = now  # checking the timeouts now saves a wake-up for that
         self._deferred_until = math.inf
         # Set before `_wake_ups` is read: a concurrent `wake` is then either seen there, or uses `_waker`.

@@ -374,7 +374,8 @@ class Pusher:
         None does after a small push of this node's own writes that goes straight to each peer, while the pushes in
         flight are well below their limits.
         """
-        if broadcast not in self._own or len(self._own) >= MAX_IN_FLIGHT // 2 or self.is_draining:
+        in_flight = max(len(self._own) - len(self._bursts), len(self._bursts) + 1)  # it may count as either
+        if broadcast not in self._own or in_flight >= MAX_IN_FLIGHT // 2 or self.is_draining:
             return True
         message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
         share = max(len(message.encoded) / MAX_IN_FLIGHT_BYTES, len(message.entries) / BATCH_KEYS)
