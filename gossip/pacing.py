@@ -20,9 +20,9 @@ SENDS_PER_TOKEN = 8
 """Number of sends to clients that take about as much CPU as waking the thread for them."""
 
 
-def tokens_for(sends: int) -> float:
-    """Returns the cost of a batch of events that goes to this many clients."""
-    return max(1.0, sends / SENDS_PER_TOKEN)
+def tokens_for(sends: int, changes: int = 1) -> float:
+    """Returns the cost of a batch of events. Several changes in one batch are a sign of load, and cost two tokens."""
+    return max(1 if changes <= 1 else 2, sends / SENDS_PER_TOKEN)
 
 
 class Pacer:

@@ -183,12 +183,12 @@ class StreamMessages(NamedTuple):
 class Streamer:
     """Sends all streamed responses of a process on one thread. The public methods are thread-safe."""
 
-    def __init__(self, collect: Callable[[], None], limit: int, timeout: float, messages: StreamMessages) -> None:
+    def __init__(self, collect: Callable[[], int], limit: int, timeout: float, messages: StreamMessages) -> None:
         """Creates a streamer for at most `limit` streams. Clients that read nothing for `timeout` seconds are
         disconnected.
 
         The streaming thread calls `collect` to fetch new updates before it asks the streams for their next chunks.
-        `messages` has the texts for errors and log lines.
+        `collect` returns their number. `messages` has the texts for errors and log lines.
         """
         self._collect = collect
         self._limit = min(limit, MAX_SOCKETS - 1)  # one socket is the waker's
@@ -305,11 +305,19 @@ class Streamer:
                 self._send(stream, now)
             else:
                 self._check_input(stream)
-        now, chunks_before = time.monotonic(), self._chunks_sent
-        if collected := now >= self._collect_at:
-            self._has_changes = False
-            if self._streams:
-                self._collect()
+        now = time.monotonic()
+        if now >= self._collect_at:
+            self._send_batch(now)
+        else:
+            self._serve_streams(now, collected=False)
+
+    def _send_batch(self, now: float) -> None:
+        self._has_changes, chunks_before = False, self._chunks_sent
+        changes = self._collect() if self._streams else 0
+        self._serve_streams(now, collected=True)
+        self._pacer.charge(now, tokens_for(self._chunks_sent - chunks_before, changes))
+
+    def _serve_streams(self, now: float, collected: bool) -> None:
         if now >= self._alarm_at:
             self._wake_overdue(now)
         for stream in [*self._awake]:
@@ -321,8 +329,6 @@ class Streamer:
                     self._send(stream, now)
             elif now >= stream.last_progress + self._timeout:
                 self._disconnect_if_stalled(stream, now)
-        if collected:
-            self._pacer.charge(now, tokens_for(self._chunks_sent - chunks_before))
 
     @property
     def _collect_at(self) -> float:

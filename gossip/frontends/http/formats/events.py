@@ -69,10 +69,10 @@ class EventEncoder:
         """The current entries that the cached events have, by key; None for a key without a value."""
         self._encoded_bytes = 0
 
-    def start_turn(self) -> None:
+    def start_turn(self) -> int:
         """Makes all map changes so far available to watchers, and clears the caches of encoded events.
 
-        The streaming thread calls this method before each pass over its clients.
+        The streaming thread calls this method before each pass over its clients. Returns the number of new changes.
         """
         self._store.flush_counters()
         self._previous_until, self.until = self.until, self._changes.wake_after_latest()
@@ -80,6 +80,7 @@ class EventEncoder:
         self._matches = {}
         if self._watchers:
             self._wake_watchers()
+        return self.until - self._previous_until
 
     def _wake_watchers(self) -> None:
         changes = self._changes.since(self._previous_until, self.until, MAX_CHANGES)

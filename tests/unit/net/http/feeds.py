@@ -55,9 +55,10 @@ class StreamingServer:
         self._feeds = iter(feeds)
         self.server: HttpServer
 
-    def _collect(self) -> None:
+    def _collect(self) -> int:
         self.collections += 1
         self.on_collect()
+        return 1
 
     def get(self, request: Request) -> Response:
         response = Response(200, (), "text/plain", (("X-A", "b"),))
