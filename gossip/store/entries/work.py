@@ -21,6 +21,8 @@ MAX_SHORT_WORK: Work = 4_000_000
 
 _FIELD_WORK: Work = 1_000
 """The work to decode one field and to encode it for a reply, however short the field is."""
+_MAX_SHORT_FIELDS = 1_000
+"""Decoding more fields in one command is slow, so that a client that repeats the command stalls no other."""
 _TRY_WORK: Work = 500
 """The work to try whether a field starts at a random offset."""
 
@@ -42,7 +44,10 @@ def work_to_find(fields: Fields, count: int) -> Work:
 
 def work_to_decode(fields: Fields | Range, count: int) -> Work:
     """Returns the work to decode `count` fields of a collection, taking them to be of average length."""
-    return max(count * _FIELD_WORK, MAX_SEARCHES * fields.size * count // len(fields)) if fields else 0
+    if not fields:
+        return 0
+    work = max(count * _FIELD_WORK, MAX_SEARCHES * fields.size * count // len(fields))
+    return work if count <= _MAX_SHORT_FIELDS else max(work, MAX_SHORT_WORK + 1)
 
 
 def work_to_sample(fields: Fields, count: int) -> Work:

@@ -187,7 +187,7 @@ def test_two_slow_commands_run_at_once_unless_they_block(monkeypatch, turn_secon
         return spans(fields)
 
     with Redis() as node, node.client() as other, ExitStack() as stack:
-        other.ask("SADD", "s", *range(4001))
+        other.ask("SADD", "s", *range(1001))
         monkeypatch.setattr(Fields, "spans", held_spans)
         clients = [stack.enter_context(node.client()) for _ in range(5)]
         stack.callback(resumed.set)
@@ -195,6 +195,6 @@ def test_two_slow_commands_run_at_once_unless_they_block(monkeypatch, turn_secon
             client.send([("PING",), ("SMEMBERS", "s")])
         assert [client.read() for client in clients] == ["+PONG"] * 5
         wait_until(lambda: len(running) >= at_once, what="the slow commands")
-        assert (other.ask("SCARD", "s"), other.ask("DBSIZE"), len(running)) == (4001, 1, at_once)
+        assert (other.ask("SCARD", "s"), other.ask("DBSIZE"), len(running)) == (1001, 1, at_once)
         resumed.set()
-        assert [len(client.read()) for client in clients] == [4001] * 5
+        assert [len(client.read()) for client in clients] == [1001] * 5

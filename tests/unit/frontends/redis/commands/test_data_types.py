@@ -160,8 +160,8 @@ def test_other_clients_are_served_while_a_large_collection_is_decoded(monkeypatc
         return decode(fields, *bounds)
 
     with serving() as redis, redis.client() as client, redis.client() as other:
-        client.ask("SADD", "s", *range(4001))
-        client.ask("ZADD", "z", *range(8002))
+        client.ask("SADD", "s", *range(1001))
+        client.ask("ZADD", "z", *range(2002))
         monkeypatch.setattr(Fields, "spans_between", slow_decode)
         client.send([line.split() for line in lines])
         try:
