@@ -31,9 +31,9 @@ MAX_RUN_SECONDS, MAX_USED_BYTES = 0.02, 2 * 2**20
 """A group defers its remaining jobs once it has used this much CPU time, or values of this many bytes. Wall time would
 cut the groups of a throttled pod short, which needs large ones most."""
 
-MAX_GROUP_WORK = 2 * MAX_SHORT_WORK
-"""A group also defers its remaining jobs after this much work, about half of `MAX_RUN_SECONDS`. Estimates take each
-search for a miss, so with less, a group's round trips would take more CPU than its jobs."""
+MAX_GROUP_WORK = 3 * MAX_SHORT_WORK // 2
+"""A group also defers its remaining jobs after this much work. Estimates take each search for a miss, so at
+`MAX_SHORT_WORK`, groups on large collections would be too small to pay for their round trips."""
 
 MAX_SHARED_REFUSALS = 2
 """After this many refusals, a job is reserved with its own keys only, because a vote doesn't say which key is busy."""

@@ -154,7 +154,7 @@ def test_commands_of_a_pipeline_add_up(commands: list, searches: Searches) -> No
 
 def test_jobs_of_a_group_add_up(searches: Searches) -> None:
     assert ask(fill(Cluster(2), kilobytes=80), repeated("SREM s" + " #" * 16, 20)) == [0] * 20
-    assert searches.longer_than(2 * MAX_BYTES) == {}
+    assert searches.longer_than(MAX_BYTES) == {}
 
 
 @pytest.mark.parametrize("nodes", [1, 2])
