@@ -13,8 +13,8 @@ import random
 import selectors
 import socket
 import tempfile
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 from statistics import median
@@ -52,12 +52,6 @@ LOADS = [
 ]
 
 
-@contextmanager
-def clusters_of(roots: Sequence[Path], size: int, *flags: str, tls: bool = False) -> Iterator[list[servers.Cluster]]:
-    with ExitStack() as stack:
-        yield [stack.enter_context(servers.cluster(size, *flags, root=root, has_tls=tls)) for root in roots]
-
-
 def count_misses(cluster: servers.Cluster, fills: bool, requests_per_second: int) -> str:
     """Returns the missed reads and deletes after evenly spaced requests at one node."""
     writer, other, _ = map(Client, cluster.nodes)
@@ -80,7 +74,7 @@ def count_misses(cluster: servers.Cluster, fills: bool, requests_per_second: int
 
 def print_misses(roots: Sequence[Path], names: Sequence[str]) -> None:
     print_table_head([f"missed reads and deletes, of {TRIALS}"], ["writes/s at the node", *names])
-    with clusters_of(roots, 3, "--cache-prefixes=cache/") as clusters:
+    with servers.clusters_of(roots, 3, "--cache-prefixes=cache/") as clusters:
         for fills, rate in ((False, 5), (True, 5), (False, 10), (False, 13), (False, 20)):
             misses = [count_misses(cluster, fills, rate) for cluster in clusters]
             print_cells("cache fills" if fills else "`PUT`", 3 * rate, *misses)
@@ -119,7 +113,7 @@ def percent_of_core(cluster: servers.Cluster, load: Load, seconds: float, seed: 
 def print_cpu(roots: Sequence[Path], names: Sequence[str], runs: int, seconds: float) -> None:
     print_table_head([], ["requests/s", "writes", "nodes", "watchers", *(f"{name}, % CPU" for name in names), "ratio"])
     for load in LOADS:
-        with clusters_of(roots, load.nodes) as clusters:
+        with servers.clusters_of(roots, load.nodes) as clusters:
             pairs = [[percent_of_core(cluster, load, seconds, seed) for cluster in clusters] for seed in range(runs)]
         figures = (f"{median(column):.1f}" for column in zip(*pairs, strict=True))
         print_cells(*load, *figures, f"{median(ours / theirs for theirs, ours in pairs):.2f}")
@@ -137,7 +131,7 @@ def two_latencies(cluster: servers.Cluster) -> tuple[float, float]:
 def print_quiet(roots: Sequence[Path], names: Sequence[str], runs: int) -> None:
     print_table_head(["ms of a `SETEX` after a quiet time, and of the next"], names)
     for size, tls in ((3, False), (3, True), (10, False), (10, True)):
-        with clusters_of(roots, size, tls=tls) as clusters:
+        with servers.clusters_of(roots, size, has_tls=tls) as clusters:
             samples = {cluster: [] for cluster in clusters}
             for _ in range(runs):
                 sleep(IDLE_SECONDS + 1)

@@ -20,8 +20,8 @@ exit status 1.
 import math
 import os
 import tempfile
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Callable, Generator, Iterable, Sequence
+from contextlib import ExitStack, closing
 from itertools import cycle, groupby, islice, product
 from pathlib import Path
 from statistics import median
@@ -199,13 +199,6 @@ def compare_command(row: CommandRow, clusters: Sequence[servers.Cluster], count:
     return passes
 
 
-@contextmanager
-def clusters_of(roots: Sequence[Path], nodes: int, has_secret: bool) -> Iterator[list[servers.Cluster]]:
-    """Runs a cluster of each version."""
-    with ExitStack() as stack:
-        yield [stack.enter_context(servers.cluster(nodes, root=root, has_secret=has_secret)) for root in roots]
-
-
 def main(arguments: list[str]) -> None:
     parser = argument_parser("compare", __doc__)
     parser.add_argument("other", help="a git revision, or a folder that contains gossipcar.py")
@@ -234,13 +227,13 @@ def main(arguments: list[str]) -> None:
         roots = ROOT, servers.find_code(options.other, Path(scratch))
         print_table_head(["workload"], ["CPU per operation, µs", "other", "ratio", "interval"])
         if options.commands:
-            with clusters_of(roots, 3, not options.no_secret) as clusters:
+            with servers.clusters_of(roots, 3, has_secret=not options.no_secret) as clusters:
                 valid = [compare_command(row, clusters, options.samples or 11, bool(options.only)) for row in rows]
             print(f"\n{sum(valid)} of {len(rows)} rows take at most {MAX_RATIO} times the CPU")
         else:
             for (nodes, clients), group in groupby(rows, lambda row: (row.nodes, row.clients)):
                 os.sched_setaffinity(0, {max(cores)} if clients == 1 else cores)  # the nodes inherit it
-                with clusters_of(roots, nodes, not options.no_secret) as clusters:
+                with servers.clusters_of(roots, nodes, has_secret=not options.no_secret) as clusters:
                     valid += [compare_row(row, clusters, options.samples or 60) for row in group]
     if not all(valid):
         raise SystemExit(1)

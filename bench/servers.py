@@ -153,6 +153,13 @@ def cluster(
         yield running
 
 
+@contextmanager
+def clusters_of(roots: Sequence[Path], size: int, *flags: str, **options: bool) -> Iterator[list[Cluster]]:
+    """Runs a `cluster` from the code in each of the `roots`."""
+    with ExitStack() as stack:
+        yield [stack.enter_context(cluster(size, *flags, root=root, **options)) for root in roots]
+
+
 def find_code(version: str, scratch: Path) -> Path:
     """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the git revision."""
     if (Path(version) / "gossipcar.py").is_file():
