@@ -54,8 +54,8 @@ BULK_LOAD = Pace(0.0, tokens=2)
 PUBLICATIONS = Pace(0.01, tokens=2)
 """Each batch of publications occupies one of a few internal keys for a while. A faster pace would use them all up."""
 
-GATHER_SECONDS = 0.001
-"""Seconds by which a push waits for the rest of its request, in two cases. A worker thread needs them to claim the key
+FIRST_WRITE_SECONDS = 0.001
+"""Seconds by which a first write waits for the rest of its request, in two cases. A worker needs the time to claim the key
 of a write that waits for acks, or the value would be sent twice. And where relays rule bursts out, the next writes
 would wait for a whole pause."""
 
@@ -149,8 +149,8 @@ class Pusher:
         wake-up."""
         self._pacer = Pacer()
         self._held_until: MonotonicSeconds = 0.0
-        """Until when pushes are pointless, because they are off, or no peer takes them."""
-        self._gather_until: MonotonicSeconds = 0.0
+        """Until when no push starts, not even in a burst: as before a retry, or while there are no peers."""
+        self._waker_is_worker = False
         self._bulk_until = 0.0
         self._own: set[_Broadcast] = set()
         """Broadcasts of this node's writes that wait for acks."""
@@ -187,9 +187,9 @@ class Pusher:
         self._metrics.pushes_dropped.add()
         return False
 
-    def gather(self) -> None:
-        """Delays the next push until `GATHER_SECONDS` from now. Thread-safe."""
-        self._gather_until = self._now() + GATHER_SECONDS
+    def note_waker(self, is_worker: bool) -> None:
+        """Notes whether a worker wakes the replicator. Unlike an event loop, it does so mid-request. Thread-safe."""
+        self._waker_is_worker = is_worker
 
     def in_bulk_load(self) -> bool:
         """Returns whether this node or a peer probably has many more writes to push. Thread-safe."""
@@ -241,8 +241,8 @@ class Pusher:
         if not self._has_unsent:
             return math.inf
         self.is_scheduled = True
-        if not was_scheduled and self._needs_relays:
-            self.gather()
+        if not was_scheduled and (self._waker_is_worker or self._needs_relays):
+            self._held_until = max(self._held_until, now + FIRST_WRITE_SECONDS)
         if now < (due := self._due_at(now)):
             return due
         if not _has_capacity(self._own - self._bursts):
@@ -261,7 +261,7 @@ class Pusher:
         paced = self._pacer.pause_end
         if now < paced and not self._needs_relays and _has_capacity(self._bursts):
             paced = self._pacer.next_at
-        return max(paced, self._held_until, self._gather_until)
+        return max(paced, self._held_until)
 
     def _push(self, now: MonotonicSeconds) -> None:
         """Broadcasts one batch of writes, or the pending pub/sub messages, and sets when the next batch may follow."""

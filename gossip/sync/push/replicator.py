@@ -81,7 +81,7 @@ class Replicator:
         """
         self._step_atomic = step_atomic
         if self._fanout:
-            self._store.outbox.start(self._on_write)
+            self._store.outbox.start(self._wake_pusher)
         self._bridge.start(self._wake_pusher)
         self._thread.start()
 
@@ -147,14 +147,9 @@ class Replicator:
             while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
                 pass
 
-    def _on_write(self) -> None:
-        if not self._pusher.is_scheduled:
-            if may_block():  # unlike an event loop, a worker wakes the replicator before its request has ended
-                self._pusher.gather()
-            self.wake()
-
     def _wake_pusher(self) -> None:
         if not self._pusher.is_scheduled:
+            self._pusher.note_waker(is_worker=may_block())
             self.wake()
 
     def _run(self) -> None:

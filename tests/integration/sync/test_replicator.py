@@ -118,7 +118,7 @@ def _lasting_links(monkeypatch):
 
 @pytest.mark.usefixtures("_lasting_links")
 def test_value_is_sent_once_although_a_worker_is_slow_to_claim_it(monkeypatch):
-    monkeypatch.setattr("gossip.sync.push.pusher.GATHER_SECONDS", 3600)
+    monkeypatch.setattr("gossip.sync.push.pusher.FIRST_WRITE_SECONDS", 3600)
     with peer_ports(1) as (addresses, _), Writer(addresses) as node:
         node.store.put(b"awaited", b"v")
         assert node.push_once() == (1, True)  # so the replicator has seen the unclaimed key
@@ -127,8 +127,8 @@ def test_value_is_sent_once_although_a_worker_is_slow_to_claim_it(monkeypatch):
 
 
 @pytest.mark.usefixtures("_lasting_links")
-def test_event_loop_pushes_without_gathering_and_sends_an_awaited_value_once(monkeypatch):
-    monkeypatch.setattr("gossip.sync.push.pusher.GATHER_SECONDS", 3600)
+def test_event_loop_pushes_at_once_and_sends_an_awaited_value_once(monkeypatch):
+    monkeypatch.setattr("gossip.sync.push.pusher.FIRST_WRITE_SECONDS", 3600)
     with peer_ports(1) as (addresses, (peer,)), Writer(addresses) as node:
         with blocking_allowed(False), taking_turns():
             node.store.put(b"plain", b"v")
