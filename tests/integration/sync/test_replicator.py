@@ -58,9 +58,8 @@ class Writer:
         self.steps = []
         """Functions to call on the replicator thread."""
         bridge = Broker(self.store).bridge
-        self.replicator = Replicator(
-            self.store, bridge, make_anti_entropy(self.store), client, Links(transport, client), fanout=8
-        )
+        self.links = Links(transport, client)
+        self.replicator = Replicator(self.store, bridge, make_anti_entropy(self.store), client, self.links, fanout=8)
 
     def __enter__(self):
         self.replicator.start(self._step)
@@ -421,7 +420,9 @@ def test_deferred_ack_does_not_revive_a_peer_that_has_failed_since(monkeypatch):
     with node_with_a_deferred_ack(monkeypatch) as (node, _):
         (address,) = node.peers.known()
         node.peers.failed(address, State.DEAD)
-        node.replicator.drain(30)
+        node.steps.append(node.links.read_deferred_acks)
+        node.replicator.wake()
+        wait_until(lambda: node.metrics.pushes_sent.total > 1)
         assert (node.metrics.pushes_sent.total, node.peers[address].state) == (2, State.DEAD)
 
 
