@@ -15,10 +15,13 @@ COPY gossip ./gossip
 # need not check them. Set file modes, because those of a checkout depend on the umask and the node runs as another user.
 # To keep the image small, the compiled modules replace the node's sources, and have no column numbers, docstrings or
 # asserts, which only narrow types. The Python client keeps its sources, because applications import it. Its
-# asyncio and pytest modules aren't compiled, because neither the node nor its commands import them.
+# asyncio and pytest modules aren't compiled, because neither the node nor its commands import them. Python loads its
+# other compiled modules only without `.opt-2` in their names.
 RUN python -X no_debug_ranges -m compileall -q -o 2 -b -x '^/app/gossip/client/' /app/gossip \
  && python -c 'import pathlib; [file.with_suffix(".py").unlink() for file in pathlib.Path("gossip").rglob("*.pyc")]' \
- && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash -x '/client/(async_client|testing)' /app \
+ && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash -x '/gossip/client/' /app \
+ && python -X no_debug_ranges -m compileall -q -o 2 --invalidation-mode=unchecked-hash -x '/(async_client|testing)' /app/gossip/client \
+ && python -c 'import pathlib; [file.replace(str(file).replace(".opt-2", "")) for file in [*pathlib.Path("gossip").rglob("*.opt-2.pyc")]]' \
  && chmod -R u=rwX,go=rX /app
 
 FROM ${PYTHON}
