@@ -16,7 +16,8 @@ _POD_NAMES = (
     ("Deployment", rf"(.+)-{_GENERATED}{{6,10}}-{_GENERATED}{{5}}"),
     # A pod's name has at most 63 characters, so a long name leaves room for only a part of the hash, or none.
     ("Deployment", rf"(?=.{{63}}$)(.+?)(?:-{_GENERATED}{{0,10}})?{_GENERATED}{{5}}"),
-    ("StatefulSet", r"(.+)-[0-9]{1,4}"),
+    # In the host network, a pod has its machine's name, such as `ip-10-0-1-23`.
+    ("StatefulSet", r"(?!.*(?:-[0-9]+){4}$)(.+)-[0-9]{1,4}"),
 )
 """Kinds of workloads, and patterns for their pods' names. The group is the workload's name."""
 

@@ -241,6 +241,10 @@ class Copy:
         """Records that this node has all entries of a peer, which may be the whole map that it had missed."""
         self.shortfalls = {} if is_whole_map else {at: why for at, why in self.shortfalls.items() if at != address}
 
+    def on_missed(self, shortfalls: dict[Address | None, str]) -> None:
+        """Records further peers whose maps this node lacks, each with the reason."""
+        self.shortfalls |= shortfalls
+
     def give_up(self, has_waited: bool) -> None:
         """Records whose maps this node lacks, as it ends the copy without a complete map."""
         findings = {at: self._finding(at) for at in self._peers.known()}

@@ -211,7 +211,7 @@ class Bootstrap:
 
     def _turn_ready(self) -> None:
         if self._renames:
-            self._copy.shortfalls |= self._renames.shortfalls()
+            self._copy.on_missed(self._renames.shortfalls())
             self._renames = None
         self.phase, self.not_ready_reason = Phase.READY, None
         self.reads.set_ready(True)

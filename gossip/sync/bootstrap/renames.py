@@ -55,7 +55,7 @@ class RenameGuard:
         self._last_sibling: Address | None = None
 
     def check(self) -> None:
-        """Asks each node of another cluster whose map it has, until it has shown that it has no sibling's. Blocks."""
+        """Asks each node of another cluster whether it has a sibling's map, until it answers no. Blocks."""
         for address, wait in self._open_waits().items():
             found = self._ask(address)
             if found is None:  # the node may only be busy
@@ -82,10 +82,13 @@ class RenameGuard:
         return any(wait.is_for_sibling for wait in self._open_waits().values())
 
     def shortfalls(self) -> dict[Address | None, str]:
-        """Returns the sibling whose map this node lacks if it turns ready now, with the reason; empty if none."""
-        if not self._last_sibling or self._has_sibling_in_cluster():
+        """Returns the peers whose map this node may lack if it turns ready now, each with the reason."""
+        if self._has_sibling_in_cluster():
             return {}
-        return {self._last_sibling: f"the peer at {self._last_sibling} had the map under another CLUSTER_NAME"}
+        if self._last_sibling:
+            return {self._last_sibling: f"the peer at {self._last_sibling} had the map under another CLUSTER_NAME"}
+        silent = (address for address, wait in self._waits.copy().items() if wait is not _OVER)
+        return {at: f"the peer at {at} has another CLUSTER_NAME, and did not say whose map it has" for at in silent}
 
     def _open_waits(self) -> dict[Address, _Wait]:
         if not self._workload or self._has_sibling_in_cluster():

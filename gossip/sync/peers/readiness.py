@@ -36,6 +36,8 @@ _PEER_NAME = re.compile(r'"name": "([^"]+)"')
 """Finds the pods' names in `/peers` of release 0.10."""
 
 _TIMEOUT_SECONDS = 0.5
+_FOREIGN_TIMEOUT_SECONDS = 2.0
+"""The timeout of `ask_foreign_map`. That node has just answered a sync, so it is more likely throttled than gone."""
 _FAILURES = (PeerFault, OSError, ValueError)
 
 
@@ -68,7 +70,7 @@ def ask_readiness(settings: Settings, peer: Address) -> Readiness:
     """Returns what the node at `peer` says, on its peer port or, with TLS, on its health port. Blocks for up to 2 s."""
     for address in _plain_addresses(settings, peer):
         with suppress(*_FAILURES):
-            readiness, _ = _ask(Dialer(), address, settings.cluster_name)
+            readiness, _ = _ask(Dialer(), address, settings.cluster_name, _TIMEOUT_SECONDS)
             if readiness is not Readiness.UNKNOWN:
                 return readiness
     return Readiness.UNKNOWN
@@ -96,22 +98,22 @@ def _plain_addresses(settings: Settings, peer: Address) -> list[Address]:
 
 
 def _ask_foreign_map(dialer: Dialer, address: Address, own_cluster: str) -> ForeignMap | None:
-    for_this_cluster, pod = _ask(dialer, address, own_cluster)
-    for_its_cluster, _ = _ask(dialer, address, cluster=None)
+    for_this_cluster, pod = _ask(dialer, address, own_cluster, _FOREIGN_TIMEOUT_SECONDS)
+    for_its_cluster, _ = _ask(dialer, address, cluster=None, timeout=_FOREIGN_TIMEOUT_SECONDS)
     if Readiness.UNKNOWN in (for_this_cluster, for_its_cluster):
         return None
     if for_this_cluster is not Readiness.OTHER_CLUSTER or for_its_cluster is not Readiness.HAS_MAP:
         return ForeignMap(exists=False)
     if pod:
         return ForeignMap(exists=True, pod=pod)
-    head, body = get(dialer, address, "/peers", _TIMEOUT_SECONDS, MESSAGE_BUDGET)
+    head, body = get(dialer, address, "/peers", _FOREIGN_TIMEOUT_SECONDS, MESSAGE_BUDGET)
     return ForeignMap(exists=True, peers=_PEER_NAME.findall(body.decode())) if head.status == 200 else None
 
 
-def _ask(dialer: Dialer, address: Address, cluster: str | None) -> tuple[Readiness, str]:
+def _ask(dialer: Dialer, address: Address, cluster: str | None, timeout: float) -> tuple[Readiness, str]:
     """Returns the readiness that a node of `cluster` is told, and the pod's name if it is told. Raises `_FAILURES`."""
     header = f"{CLUSTER_HEADER}: {cluster_hash(cluster)}\r\n" if cluster else ""
-    head, body = get(dialer, address, "/readyz", _TIMEOUT_SECONDS, MAX_ERROR_BYTES, header)
+    head, body = get(dialer, address, "/readyz", timeout, MAX_ERROR_BYTES, header)
     readiness = _readiness_of(head.status, body.decode(errors="replace")) if head.has_node_text else Readiness.UNKNOWN
     return readiness, unquote(head.pod)
 

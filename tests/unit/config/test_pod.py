@@ -49,6 +49,7 @@ def test_own_address_defaults_to_that_of_the_pod(hosts, environ, address, tmp_pa
         ("shop-2-10", "StatefulSet shop-2"),
         ("shop-migrate-x2k4q", None),
         ("shop-24567", None),
+        ("ip-10-0-1-23", None),
         ("laptop", None),
     ],
 )

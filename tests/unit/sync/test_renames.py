@@ -68,6 +68,7 @@ def test_any_other_pod_starts_at_once_without_a_warning(changes, answer):
 def test_silent_peer_is_awaited_for_a_limited_time(first_answer, seconds):
     pod = NewPod()
     assert [pod.waits(first_answer), pod.waits(None, seconds - 1), pod.waits(None)] == [True, True, False]
+    assert "another CLUSTER_NAME" in pod.bootstrap.incomplete_reason
 
 
 def test_sibling_of_an_earlier_release_is_awaited_after_it_has_forgotten_its_peers():
