@@ -10,6 +10,7 @@ import pytest
 from tests.support.nodes import ROOT
 
 GUARDED = {
+    "gossip/client/async_client.py": {"poll", "POLLIN"},
     "gossip/net/capacity.py": {"TCP_DEFER_ACCEPT"},
     "gossip/net/limits.py": {"getrlimit", "setrlimit", "RLIMIT_NOFILE", "RLIM_INFINITY"},
     "gossip/net/polling.py": {"epoll", "EPOLLOUT"},

@@ -13,8 +13,8 @@ from tests.support.nodes import ROOT
 SOURCES = [*sorted((ROOT / "gossip").rglob("*.py")), ROOT / "gossipcar.py"]
 
 LAYERS = [
-    ["bounded", "clock", "pacing", "parsing", "threads"],
-    ["observability", "client"],
+    ["bounded", "clock", "parsing", "threads"],
+    ["observability", "client", "pacing"],
     ["config"],
     ["container"],
     ["store"],
@@ -164,8 +164,8 @@ def test_benchmarks_import_only_the_support_of_the_tests() -> None:
 STANDARD_LIBRARY_ATTRIBUTES = {
     "error": "__traceback__ __context__ __cause__",
     "_thread": "may_block wake_ups",  # a threading.local
-    "context": "check_hostname minimum_version verify_flags verify_mode",  # an ssl.SSLContext, as is `server`
-    "server": "num_tickets options",
+    "context": "check_hostname minimum_version sslsocket_class verify_flags verify_mode",  # an ssl.SSLContext
+    "server": "num_tickets options",  # an ssl.SSLContext
     "logging": "raiseExceptions",
     "record": "count error exc_info",  # a logging.LogRecord
     "resolver": "timeout",  # dnspython's, the one object here from another library
