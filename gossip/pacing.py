@@ -3,7 +3,7 @@
 During a *pause*, work is collected for the next batch. A batch may cut into the pause if a token bucket has a token
 left. Each batch costs tokens, so a lasting load empties the bucket, and then gets one batch per pause.
 
-Invariant: a burst never moves the end of its pause. So tokens only make work earlier.
+Invariant: a batch during a pause never extends it. So a burst delays no later batch.
 """
 
 import math

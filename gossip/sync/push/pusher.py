@@ -55,8 +55,8 @@ PUBLICATIONS = Pace(0.01, tokens=2)
 """Each batch of publications occupies one of a few internal keys for a while. A faster pace would use them all up."""
 
 FIRST_WRITE_SECONDS = 0.001
-"""Seconds by which a first write waits for the rest of its request, in two cases. A worker needs the time to claim the key
-of a write that waits for acks, or the value would be sent twice. And where relays rule bursts out, the next writes
+"""Seconds by which a first write waits for the rest of its request, in two cases. A worker needs the time to claim the
+key of a write that waits for acks, or the value would be sent twice. And where relays rule bursts out, the next writes
 would wait for a whole pause."""
 
 ALONE_PAUSE = 0.1
