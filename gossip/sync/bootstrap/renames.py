@@ -72,8 +72,9 @@ class RenameGuard:
         if siblings := sorted(address for address, wait in waits.items() if wait.is_for_sibling):
             return (
                 f"this node's CLUSTER_NAME is {self._cluster!r}, but the peer at {siblings[0]} has the map of "
-                f"{self._workload} under another name; set CLUSTER_NAME to `cluster` in that peer's /stats, or roll "
-                f"out once with BOOTSTRAP_POLICY=best-effort to start empty {STRICT}"
+                f"{self._workload} under another name; restore the name, which `gossipcar stats` in that pod shows as "
+                "`cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until then, this node "
+                f"waits {STRICT}"
             )
         return "this node is asking the nodes of another cluster whose map they have" if waits else None
 

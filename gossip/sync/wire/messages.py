@@ -139,8 +139,8 @@ OTHER_CLUSTER = "this node belongs to another cluster"
 """The text of the 403 response to a node of another cluster. It tells that response from the 403 of a proxy."""
 
 OTHER_CLUSTER_ADVICE = (
-    "to keep the maps apart, let the Service's selector or PEERS match only one application; to share one, use the "
-    "same CLUSTER_NAME"
+    "pods of one application need the same CLUSTER_NAME, so undo a rollout that has changed it; if the peer is another "
+    "application's, take it out of the Service's selector or PEERS"
 )
 
 

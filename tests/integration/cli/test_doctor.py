@@ -338,8 +338,9 @@ def test_peer_of_another_cluster(pair: list[RunningNode]) -> None:
     report = doctor(f"--peers={peer}", "--cluster-name=mine")
     assert report.status == 1
     assert report.about(f"peer {peer}") == [
-        f"wrong peer {peer}: belongs to another cluster than 'mine' (its log names it): to keep the maps apart, let "
-        "the Service's selector or PEERS match only one application; to share one, use the same CLUSTER_NAME"
+        f"wrong peer {peer}: belongs to another cluster than 'mine' (its log names it): pods of one application need "
+        "the same CLUSTER_NAME, so undo a rollout that has changed it; if the peer is another application's, take it "
+        "out of the Service's selector or PEERS"
     ]
     wait_until(lambda: "different clusters, 'gossipcar' and 'mine'" in pair[0].log)
 

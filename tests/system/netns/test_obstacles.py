@@ -211,7 +211,7 @@ class Obstacle(NamedTuple):
 
 FORWARDING = proxies(Proxy.FORWARDS_HTTP)
 TOO_SMALL, SIGNATURE = "compare MAX_STORE_BYTES", "signature"
-SELECTOR = "let the Service's selector or PEERS match only one application"
+SELECTOR = "take it out of the Service's selector or PEERS"
 OBSTACLES = {
     "HTTP proxy": Obstacle(nothing, before_install=FORWARDING),
     "TCP proxy": Obstacle(nothing, before_install=proxies(Proxy.FORWARDS_TCP)),

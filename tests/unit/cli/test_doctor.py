@@ -30,8 +30,9 @@ def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**
     [
         (reply(offset=-0.0003), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 0.3 ms"),
         (reply(leaving=True), "ok: a node that is stopping; it answers in 4.2 ms, and its clock differs by 0.0 ms"),
-        (reply(cluster="theirs"), "wrong: belongs to the cluster 'theirs': to keep the maps apart, "
-         "let the Service's selector or PEERS match only one application; to share one, use the same CLUSTER_NAME"),
+        (reply(cluster="theirs"), "wrong: belongs to the cluster 'theirs': pods of one application need the same "
+         "CLUSTER_NAME, so undo a rollout that has changed it; if the peer is another application's, take it out of "
+         "the Service's selector or PEERS"),
         (reply(offset=1), "ok: a node of this cluster; it answers in 4.2 ms, and its clock differs by 1000.0 ms"),
         (reply(offset=-60), "warning: its clock is 60.0 s behind this machine's, so values expire at different "
          "times: sync both clocks, for example with NTP"),
