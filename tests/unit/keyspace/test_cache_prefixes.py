@@ -245,7 +245,7 @@ def test_only_a_fill_is_answered_before_the_peers_have_it(setting, wait):
     with Pod(cluster.first, wait) as pod:
         pod.run_each(rows)
     unacked = [row for number, row in enumerate(rows) if cluster.values(b"cache/%d" % number) != [b"1"] * 3]
-    assert unacked == (FILLS if setting == "cached" else [])
+    assert unacked == (FILLS if setting == "cached" and wait != "2" else [])
 
 
 def test_fills_in_a_pipeline_leave_the_other_writes_their_acks(cluster):
@@ -280,6 +280,14 @@ def test_each_kind_of_redis_delete_finds_a_fill(cluster, delete):
     with Pod(cluster.first) as filler, Pod(cluster.last) as other:
         filler.run("SET @ 1", "cache/k")
         other.run(delete, "cache/k")
+    assert cluster.values(b"cache/k") == [None] * 3
+
+
+@pytest.mark.parametrize("protocol", ["redis", "memcached"])
+def test_delete_finds_a_fill_with_a_number_as_the_wait_setting(cluster, protocol):
+    with client_of(protocol, cluster.first, "2") as filler, client_of(protocol, cluster.last, "2") as other:
+        filler.set(b"cache/k", b"1")
+        other.delete(b"cache/k")
     assert cluster.values(b"cache/k") == [None] * 3
 
 
