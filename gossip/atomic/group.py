@@ -139,7 +139,7 @@ def _try(job: Job, draft: Draft, view: object) -> bool:
     shown_time = draft.shown_time
     try:
         job.result = job.command(draft if job.takes_draft else view)
-        draft.check_capacity()
+        draft.fit_into_store()
     except NeedsThread:
         job.is_slow = True
         return False

@@ -23,6 +23,11 @@ _REFERENCE = re.compile(r"\$\([A-Za-z_][\w.-]*\)")
 """Matches a reference to a variable in a manifest. Kubernetes leaves it as it is if it doesn't know the variable."""
 _USUAL_COMMAND_PORTS: dict[int | None, str] = {6379: "Redis", 11211: "memcached"}
 
+_MEANT_AS_OFF = frozenset(("false", "off", "no", "none", "null", "nil", "<nil>", "~", "disable", "disabled", "0"))
+_MEANT_AS_ON = frozenset(("true", "on", "yes", "all", "enable", "enabled"))
+_SERVER_URL = re.compile(r"(?:[a-z][a-z+]*://[^/]*|[\w.-]+:(?:6379|11211))(?:/([0-9]+)(?:[?].*)?|/.*)?")
+"""Matches a URL, or the address of a Redis or memcached port. The group is the number of a Redis database."""
+
 _OTHER_NAMES = {
     **dict.fromkeys(("MAXMEMORY", "MAX_MEMORY", "REDIS_MAXMEMORY"), "MAX_STORE_BYTES"),
     **dict.fromkeys(("MAXMEMORY_POLICY", "REDIS_MAXMEMORY_POLICY"), "EVICTION_POLICY"),
@@ -66,7 +71,7 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
-    mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings)]
+    mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *_find_unlikely_prefixes(settings)]
     open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
     return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
 
@@ -87,6 +92,24 @@ def _find_confused_addresses(settings: Settings) -> Iterator[str]:
     for port in sorted({peer.port for peer in settings.peers} - {settings.default_peer_port}):
         if port in protocols:
             yield f"PEERS has the port {port}, which is for {protocols[port]} clients: list each node's PEER_PORT"
+
+
+def _find_unlikely_prefixes(settings: Settings) -> Iterator[str]:
+    """Yields a warning for each of CACHE_PREFIXES that looks like a switch, a number or a URL, as keys seldom do."""
+    for prefix in settings.cache_prefixes:
+        word = prefix.lower()
+        url = _SERVER_URL.fullmatch(word)
+        database = url[1] if url else word
+        if word in _MEANT_AS_OFF:
+            advice = "to turn the setting off, leave it empty"
+        elif database and re.fullmatch("[1-9]|1[0-5]", database):
+            advice = f"for Redis' database {database}, write db{database}:"
+        elif url or word in _MEANT_AS_ON or word.isdecimal():
+            advice = "write how your cache's keys begin, such as cache/, or db1: for Redis' database 1"
+        else:
+            continue
+        shown = "a URL" if url else repr(prefix)  # a URL may have a password
+        yield f"CACHE_PREFIXES takes {shown} for a key prefix, and a cache with other keys is never evicted: {advice}"
 
 
 def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:

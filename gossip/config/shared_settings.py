@@ -3,6 +3,9 @@
 Invariant: nodes send these values to their peers, so none may be a secret.
 """
 
+import re
+from collections.abc import Mapping
+
 from gossip.config.settings import Settings
 from gossip.parsing.units import format_size
 
@@ -31,6 +34,11 @@ def shared_values(settings: Settings) -> dict[str, str]:
     closed = {f"{protocol}_WAIT" for protocol in ("REDIS", "MEMCACHED") if f"{protocol}_PORT" not in settings.ports}
     names = [name for name in SHARED_SETTINGS if name not in {"CLUSTER_NAME", *closed} and given[name] != ""]
     return {name: _format(name, given[name]) for name in names}
+
+
+def shared_values_in(stats: Mapping[str, str]) -> dict[str, str]:
+    """Returns the values in a node's statistic `sharedSettings`, by setting."""
+    return dict(re.findall(r"(\w+):([^,]+)", stats.get("sharedSettings", "")))
 
 
 def _format(name: str, value: object) -> str:

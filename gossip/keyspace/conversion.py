@@ -1,4 +1,7 @@
-"""Converts the values that Redis clients wrote under another eviction policy (`policy.py`), in the background.
+"""Converts the values that clients wrote under another eviction policy (`policy.py`), in the background.
+
+There are two conversions: to and from `allkeys-lru`, and the protection of values outside CACHE_PREFIXES. When the
+second may run is for `protection.py` to say.
 
 Nodes can't just read old entries by the new policy: nodes that differ would evict different entries, and an old value
 would be below the eviction watermark at once. So a conversion is a replicated revision, and counts as a use.
@@ -23,7 +26,7 @@ import math
 import random
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -33,11 +36,13 @@ from gossip.keyspace.effect import ATOMIC, READ
 from gossip.keyspace.executor import Client, Executor
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, SCAN_CURSORS, Keyspace
 from gossip.keyspace.pending import Pending
-from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, policy_by_key
+from gossip.keyspace.policy import ALLKEYS_LRU, POLICIES, PROTECTED, EvictionPolicy, policy_by_key
+from gossip.keyspace.protection import Protection
 from gossip.keyspace.write_record import WriteRecord
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.errors import WriteRefused
+from gossip.store.retention.census import is_protectable
 from gossip.store.store import Store
 from gossip.sync.push.wait_setting import MAJORITY
 
@@ -49,6 +54,9 @@ SILENT_ROUNDS, MIN_SILENT_TICKS = 30, 3
 a second. Ticks are counted, so that neither clock skew nor a pause of the process looks like silence."""
 _HEARTBEATS_PER_SILENCE = 6
 
+PROTECTION_TICKS = 3
+"""Ticks between two attempts to protect values. Each may ask all peers."""
+
 MAX_NOTED_KEYS = 10_000
 """Number of keys to convert that a node remembers. If more arrive, it scans the map instead."""
 _BATCH_BYTES = 256 * 1024
@@ -56,13 +64,18 @@ _BATCH_BYTES = 256 * 1024
 _REST_FACTOR, _MAX_REST_SECONDS = 2, 1.0
 """After each step, the conversion sleeps this multiple of the time that the step took, but at most so long."""
 
+_Selects = Callable[[EvictionPolicy, Entry], bool]
+"""Whether a conversion applies its key's policy to an entry."""
+
 log = logging.getLogger("gossipcar.policy")
 
 
 class Converter:
-    """Keeps the map's values in line with this node's EVICTION_POLICY. One thread calls `tick`."""
+    """Keeps the map's values in line with this node's settings for eviction. One thread calls `tick`."""
 
-    def __init__(self, store: Store, executor: Executor, record: WriteRecord, gossip_interval: float) -> None:
+    def __init__(
+        self, store: Store, executor: Executor, record: WriteRecord, protection: Protection, gossip_interval: float
+    ) -> None:
         """Call this while the store is empty. `executor` is the node's, and `record` is a new one."""
         self._store = store
         self._policy = POLICIES[store.eviction_policy]
@@ -77,6 +90,8 @@ class Converter:
         """Keys whose values have arrived with the other policy's attributes. The store's lock guards the set."""
         self._needs_scan = False
         """Whether the map may have values to convert besides those in `_noted`."""
+        self._protection = protection
+        self._ticks_to_protection = 0
         self._worker: threading.Thread | None = None
         if self._policy.evicts_all:
             store.on_change(self._note)
@@ -105,14 +120,22 @@ class Converter:
             not heartbeat or self._quiet_ticks + 1 >= self._silence_ticks // _HEARTBEATS_PER_SILENCE
         ):
             self._announce()
-        if (self._noted or self._needs_scan) and self._may_convert and not (self._worker and self._worker.is_alive()):
-            self._worker = threading.Thread(target=self._work, name="convert", daemon=True)
-            with suppress(RuntimeError):  # the system allows no more threads; the next tick tries again
-                self._worker.start()
+        if self._worker and self._worker.is_alive():
+            return
+        self._ticks_to_protection -= 1
+        if (self._noted or self._needs_scan) and self._may_follow_policy():
+            self._start(self._follow_policy)
+        elif self._protection.is_needed and self._ticks_to_protection <= 0:
+            self._ticks_to_protection = PROTECTION_TICKS
+            self._start(self._protect)
 
-    @property
-    def _may_convert(self) -> bool:
-        return not self._store.draining and (self._policy.evicts_all or self._quiet_ticks >= self._silence_ticks)
+    def _start(self, conversion: Callable[[], None]) -> None:
+        self._worker = threading.Thread(target=conversion, name="convert", daemon=True)
+        with suppress(RuntimeError):  # the system allows no more threads; a later tick tries again
+            self._worker.start()
+
+    def _may_follow_policy(self) -> bool:
+        return self._policy.evicts_all or self._quiet_ticks >= self._silence_ticks
 
     def _announce(self) -> None:
         with self._store.lock:
@@ -121,25 +144,29 @@ class Converter:
 
     # On the conversion's thread
 
-    def _work(self) -> None:
+    def _follow_policy(self) -> None:
+        """Converts values to or from `allkeys-lru`."""
         with self._store.lock:
             noted, self._noted = [*self._noted], set()
             scans, self._needs_scan = self._needs_scan, False
         if scans:
             log.info("converting the values of Redis clients", extra={"policy": self._policy.name})
-        is_complete = False
-        try:
-            is_complete = self._convert_all(self._scan() if scans else _slices(noted))
-        except WriteRefused:  # the node is stopping, or has lost contact with its peers
-            pass
-        except Exception:
-            log.exception("converting values failed")
-        if not is_complete:
+        if not self._convert_all(self._scan() if scans else _slices(noted), _must_convert, self._may_follow_policy):
             self._needs_scan = True
         elif scans:
             log.info("converted the values of Redis clients", extra={"policy": self._policy.name})
             if not self._policy.evicts_all:
                 self._announce()
+
+    def _protect(self) -> None:
+        if not self._protection.check():
+            return
+        census = self._store.census
+        with self._store.lock:
+            keys, count = census.unprotected_keys(), census.unprotected_count
+        slices = self._scan() if keys is None else _slices(keys)
+        if self._convert_all(slices, _is_unprotected, self._protection.has_room):
+            log.info("protected values outside CACHE_PREFIXES", extra={"values": count})
 
     def _scan(self) -> Iterator[Sequence[bytes]]:
         """Yields all keys in slices. Each node begins at a random key, so that nodes seldom want the same keys."""
@@ -150,23 +177,29 @@ class Converter:
                 yield keys
                 cursor = cursor or SCAN_CURSORS
 
-    def _convert_all(self, slices: Iterable[Sequence[bytes]]) -> bool:
-        """Converts the values of these keys. Returns False if some are left for another try. Raises WriteRefused."""
+    def _convert_all(self, slices: Iterable[Sequence[bytes]], selects: _Selects, may_go_on: Callable[[], bool]) -> bool:
+        """Converts the selected values of these keys. Returns False if some are left for another try."""
         is_complete, started = True, time.monotonic()
-        for keys in slices:
-            for batch in self._batches(keys):
-                if not self._may_convert:
-                    return False
-                is_complete &= self._convert(batch)
+        try:
+            for keys in slices:
+                for batch in self._batches(keys, selects):
+                    if self._store.draining or not may_go_on():
+                        return False
+                    is_complete &= self._convert(batch, selects)
+                    started = _rest(started)
                 started = _rest(started)
-            started = _rest(started)
-        return is_complete and self._may_convert
+        except WriteRefused:  # the node is stopping, or has lost contact with its peers
+            return False
+        except Exception:
+            log.exception("converting values failed")
+            return False
+        return is_complete and not self._store.draining and may_go_on()
 
-    def _batches(self, keys: Sequence[bytes]) -> Iterator[list[bytes]]:
+    def _batches(self, keys: Sequence[bytes], selects: _Selects) -> Iterator[list[bytes]]:
         """Yields those of the keys whose values need converting, in batches."""
         keyspace, batch, size = self._executor.replica_for(READ), [], 0
         for key in keys:
-            if (entry := keyspace.peek(key)) and self._policy_of(key).must_convert(entry):
+            if (entry := keyspace.peek(key)) and selects(self._policy_of(key), entry):
                 batch.append(key)
                 size += len(key) + len(entry.value or b"")
                 if size >= _BATCH_BYTES:
@@ -175,9 +208,9 @@ class Converter:
         if batch:
             yield batch
 
-    def _convert(self, keys: Sequence[bytes]) -> bool:
+    def _convert(self, keys: Sequence[bytes], selects: _Selects) -> bool:
         """Converts a batch. Returns False if other commands have kept its keys busy. Raises WriteRefused."""
-        pending = self._executor.run(partial(_convert_on, keys), keys, ATOMIC, is_slow=True)
+        pending = self._executor.run(partial(_convert_on, keys, selects), keys, ATOMIC, is_slow=True)
         assert isinstance(pending, Pending), "a slow atomic command is always a job"
         pending.start()
         try:
@@ -187,11 +220,19 @@ class Converter:
         return True
 
 
-def _convert_on(keys: Iterable[bytes], draft: Keyspace) -> None:
+def _must_convert(policy: EvictionPolicy, entry: Entry) -> bool:
+    return policy.must_convert(entry)
+
+
+def _is_unprotected(policy: EvictionPolicy, entry: Entry) -> bool:
+    return policy is PROTECTED and entry.is_evictable and is_protectable(entry)
+
+
+def _convert_on(keys: Iterable[bytes], selects: _Selects, draft: Keyspace) -> None:
     for key in keys:
         policy = draft.policy_of(key)
-        if (entry := draft.peek(key)) and policy.must_convert(entry):
-            draft.change_attributes(key, policy.converted)
+        if (entry := draft.peek(key)) and selects(policy, entry):
+            draft.change_attributes(key, policy.applied_to)
 
 
 def _slices(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

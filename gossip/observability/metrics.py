@@ -214,6 +214,8 @@ class Metrics:
         self.refused_commands = CommandCounter()
         """Number of refused commands that Redis or memcached would have run, such as unsupported ones. An unrecognized
         name is counted as `unknown`."""
+        self.refused_writes = LabelledCounter("http", "redis", "memcached")
+        """Number of writes that were refused because the store is full, by protocol."""
         self.unacked_writes = LabelledCounter("http", "redis", "memcached")
         """Number of writes whose wait for replication ended with too few acks from peers, by protocol."""
         self.atomic_commands = LabelledCounter("ok", "busy", "no_majority", "unconfirmed", "entry_refused")

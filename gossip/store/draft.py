@@ -7,6 +7,8 @@ Invariants:
   it had been made right after the commands.
 - Replay: increments and TTL changes are replayed on the store as operations, not stored as values. So
   increments stay shards, lose no concurrent increment, and undo no concurrent delete.
+- Only blind writes are dropped: a full store drops a write (`Keyspace.overwrite`) only if it was its command's first
+  use of the key. A command that has read the key before may be taking a lock or counting, so it is refused.
 - Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
@@ -59,6 +61,8 @@ class _Key(NamedTuple):
     """The increments and TTL changes to make on the store, after `item` is stored."""
     is_fold: bool = False
     """Whether `item` is the total of the key's shards."""
+    is_dropped: bool = False
+    """Whether `item` is the delete that stands for a dropped write."""
 
     @property
     def is_changed(self) -> bool:
@@ -93,6 +97,8 @@ class Draft:
         """The keys that the current command has used although the snapshot lacked them."""
         self.only_deleted_keys: dict[bytes, None] = {}
         """The keys that the current command has deleted, and has not used in any other way."""
+        self._droppable_keys: list[bytes] = []
+        """The keys whose first use by the current command was `write_droppable`."""
         self._read_keys = 0
         """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
@@ -176,6 +182,20 @@ class Draft:
         entry = Entry(self._stamp, self._store.node_id, value, attributes)
         self._overwrite(key, state, entry)
         return entry, state.entry is None
+
+    def write_droppable(self, key: bytes, value: bytes, attributes: bytes) -> None:
+        """Writes a value that is dropped if the store lacks room, unless the command has used the key before."""
+        if key in self._before:
+            self.write(key, value, attributes, condition=None)
+            return
+        self._droppable_keys.append(key)
+        try:
+            self.write(key, value, attributes, condition=None)
+        except StoreFull:
+            self._drop(key)
+
+    def _drop(self, key: bytes) -> None:
+        self._set(key, _Key(None, False, self._keys[key].written_at, (None, b""), is_dropped=True))
 
     def delete(self, key: bytes) -> bool:
         """Deletes the key. Returns whether it had a value."""
@@ -261,6 +281,7 @@ class Draft:
         """
         self._seed, self._rng, self.command_work = seed, None, 0
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
+        self._droppable_keys = []
 
     @property
     def rng(self) -> random.Random:
@@ -316,10 +337,23 @@ class Draft:
         """Whether the current command overwrites a value that is newer than the draft, and so would lose."""
         return any(self._keys[key].item and self.is_overtaken(key) for key in self._before)
 
-    def check_capacity(self) -> None:
-        """Raises StoreFull if the current command has written, and the store can't take the draft's changes now."""
+    def fit_into_store(self) -> None:
+        """Raises StoreFull if the current command has written, and the store can't take the draft's changes now.
+
+        Drops the command's droppable writes instead, if that is enough.
+        """
         if not self.command_has_written:
             return
+        try:
+            self._check_capacity()
+        except StoreFull:
+            if not self._droppable_keys:
+                raise
+            for key in self._droppable_keys:
+                self._drop(key)
+            self._check_capacity()
+
+    def _check_capacity(self) -> None:
         try:
             with self._store.lock:
                 self._store.capacity.check_growth(self._max_new_bytes, self._max_new_entries)
@@ -343,18 +377,24 @@ class Draft:
 
     def apply(self) -> list[bytes]:
         """Stores the changes, and returns the keys for the caller to replicate. Raises StoreFull or StoreDraining."""
-        items = {key: state.item for key, state in self._keys.items() if state.item and not state.is_fold}
-        folds = {key: state.item for key, state in self._keys.items() if state.item and state.is_fold}
+        items: dict[bytes, _Item] = {}
+        folds: dict[bytes, _Item] = {}
+        dropped: dict[bytes, _Item] = {}
+        for key, state in self._keys.items():
+            if state.item:
+                (folds if state.is_fold else dropped if state.is_dropped else items)[key] = state.item
         replayed = {key: state for key, state in self._keys.items() if state.replays}
         with self._store.capacity.checked_once(self._sizes()):
             self._store.write_at(self._stamp, self._store.node_id, items)
             if folds:
                 self._store.write_at(self._stamp, FOLD_ORIGIN, folds)
+            if dropped:
+                self._store.drop_writes(dropped)
             for key, state in replayed.items():
                 # A push would show the peers some of the changes before the others.
                 with self._store.outbox.withholding([self._store.own_shard_key(key), *self._store.entry_keys(key)]):
                     self._replay(key, state)
-        return [*(items | folds | replayed)]
+        return [*(items | folds | dropped | replayed)]
 
     def _sizes(self) -> dict[bytes, int]:
         """Returns the sizes for `Capacity.checked_once`: of the written values, the deleted values, and the new shards.

@@ -42,6 +42,7 @@ from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.outbox import BULK_KEYS
 from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.census import CacheCensus
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.lru_index import LruIndex
@@ -51,6 +52,8 @@ from gossip.store.table import LOCK_BATCH_SIZE, ChangeListener, Extension, Liste
 
 _PERMANENT_TOMBSTONE = encode_attributes(NEVER)
 """Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
+_DROPPED_TOMBSTONE = encode_attributes(expiry=1, flags=0)
+"""Attributes of a cache entry that has expired long ago. Its tombstone is kept only until all nodes have it."""
 
 Condition = Callable[[Entry | None], bool]
 """A predicate that decides whether a write is made. It gets the entry that readers see; None if there is no value."""
@@ -87,9 +90,10 @@ class Store:
         self.counter_keys = counters.shards.counter_keys
         """The keys of all counters. Only `get` returns a counter's total, because its shards are stored apart."""
         self._lru = LruIndex(table)
+        self.census = CacheCensus(self._lru, cache_prefixes)
         self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys)
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters)
-        self.cache = LruEvictor(table, self._lru, self.capacity, self.expiry, counters.shards)
+        self.cache = LruEvictor(table, self._lru, self.census, self.capacity, self.expiry, counters.shards)
         self._maintenance = Maintenance(table, counters, self.expiry, self.cache)
         self.clock_repair = ClockRepair(table, counters, self.cache, self._maintenance)
         self._ttl_changer = TtlChanger(table, counters.shards)
@@ -103,7 +107,7 @@ class Store:
         listeners = Listeners(
             tombstone=[self.tombstones.on_change],
             expiry=[self.expiry.queue.move],
-            last_use=[self._lru.on_change],
+            last_use=[self._lru.on_change, self.census.on_change] if self.cache_prefixes else [self._lru.on_change],
             internal=[self.cache.on_internal_change, self._counters.on_internal_change],
             # The counters' callback comes last. It may change shards, and watchers must see those changes after the
             # change that caused them.
@@ -433,6 +437,29 @@ class Store:
                 table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
         table.after_change()
         return len(deleted)
+
+    def drop_writes(self, keys: Collection[bytes]) -> None:
+        """Acts as if cache entries were written under these keys, and evicted at once. Raises StoreDraining.
+
+        Needs no room, and evicts nothing else. A key without a value gets a short-lived tombstone, because an older
+        write of a peer may be on its way.
+        """
+        table = self._table
+
+        def drop(batch: list[bytes]) -> None:
+            table.catch_up(batch)
+            for key in batch:
+                old = table.find(key)
+                if self._visible(key, old):
+                    attributes = self._tombstone_attributes(key, old)
+                else:
+                    attributes = self.expiry.inherit(key, old, _DROPPED_TOMBSTONE)
+                table.write(key, value=None, attributes=attributes)
+            self.cache.count_dropped_writes(len(batch))
+
+        if self.draining:
+            raise StoreDraining
+        table.in_batches(keys, drop)
 
     def _tombstone_attributes(self, key: bytes, old: Entry | None) -> bytes:
         if key in self.tombstones.seeded_keys:

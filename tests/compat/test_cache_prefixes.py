@@ -96,9 +96,9 @@ def test_rollout_of_the_setting_and_its_undo_lose_no_value(flags, version, setti
             replace(nodes, index, *flags, CACHE)
             write_and_check(nodes[index])
         if setting == ALLKEYS:
-            # The converter can't tell the old pod's session from a memcached value, and leaves HTTP values alone.
-            wait_until(lambda: misfits(nodes[1]) == {"cache/0/", "user/1/"}, 120, "the conversion", pause=0.1)
-            wait_for_cache_entries(nodes, 20)
+            # The converter makes no HTTP value evictable.
+            wait_until(lambda: misfits(nodes[1]) == {"cache/0/"}, 120, "the conversion", pause=0.1)
+            wait_for_cache_entries(nodes, 19)
         assert pipeline(nodes[1], [("EXPIRE", key, 3600) for key in ask(nodes[1], "KEYS", "*")]) == {1}
         wait_until(lambda: not any(map(misfits, nodes)), what="values that follow the setting")
         for index in range(3):

@@ -11,16 +11,17 @@ import requests
 from tests.support.cluster import are_in_sync
 from tests.support.dns_server import Dnsmasq
 from tests.support.freezing import freeze
-from tests.support.nodes import RunningNode, wait_until
+from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 
 
 class Deployment(ExitStack):
     """Runs its `nodes` for a `with` block. All get `flags`, and the first one also `first_flags`."""
 
-    def __init__(self, *flags: str, first_flags: tuple[str, ...] = ()) -> None:
+    def __init__(self, *flags: str, first_flags: tuple[str, ...] = (), root: Path = ROOT) -> None:
         super().__init__()
         self._flags = [(*flags, *first_flags), flags, flags]
+        self._root = root
         (self._peer_port,) = free_ports(1)
         self._hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
         self._new_hosts = (f"127.0.0.{number}" for number in range(5, 255))
@@ -42,6 +43,10 @@ class Deployment(ExitStack):
             raise
         return self
 
+    def upgrade(self, *more_flags: str) -> None:
+        """Lets the nodes that start from now on run this release, with further flags."""
+        self._root, self._flags = ROOT, [(*flags, *more_flags) for flags in self._flags]
+
     def _publish(self, *hosts: str) -> None:
         self._dns.hosts(*(f"{host} gossip.test" for host in hosts))
 
@@ -57,6 +62,7 @@ class Deployment(ExitStack):
             python_flags=self._dns.python_flags,
             peer_port=self._peer_port,
             client_port=client_port,
+            root=self._root,
         )
         return self.enter_context(node)
 

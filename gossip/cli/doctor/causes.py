@@ -19,11 +19,6 @@ _THROTTLED_SECONDS = 1.0
 _NUMBER = re.compile(r"[0-9]{1,12}(\.[0-9]+)?")
 
 
-def shared_values_in(stats: Mapping[str, str]) -> dict[str, str]:
-    """Returns the values in a node's statistic `sharedSettings`, by setting."""
-    return dict(re.findall(r"(\w+):([^,]+)", stats.get("sharedSettings", "")))
-
-
 def compare_settings(own: Mapping[str, str], peer: str, theirs: Mapping[str, str]) -> Iterator[Finding]:
     """Yields a warning for each shared setting that both nodes have, with different values. `peer` names the peer."""
     own, theirs = _with_typed_prefixes(own), _with_typed_prefixes(theirs)

@@ -22,7 +22,7 @@ from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
 from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
 from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.peer_client import PeerClient, Reply
+from gossip.sync.peers.peer_client import PeerClient, Reply, id_question, parse_stats
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness, ask_readiness
 from gossip.sync.wire.codec import MalformedMessage, with_padding
 from gossip.sync.wire.messages import (
@@ -30,9 +30,7 @@ from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
     OTHER_CLUSTER_ADVICE,
     CertificateExpired,
-    Message,
     NobodyListens,
-    NodeMeta,
     NotAdmitted,
     NotAuthenticated,
     OtherCluster,
@@ -192,7 +190,7 @@ class PeerCheck:
         however many addresses it has. Those of releases before 0.9.0 are empty."""
         found = {}
         for address, text in sorted(self._answers.values()):
-            stats = dict(line.partition("=")[::2] for line in text.decode(errors="replace").splitlines())
+            stats = parse_stats(text)
             found[f"the peer {stats['name']} at {address}" if stats.get("name") else f"the peer {address}"] = stats
         return found
 
@@ -201,17 +199,8 @@ class PeerCheck:
 
         Raises PeerFault.
         """
-        node_id, fingerprint = secrets.randbits(64), secrets.randbits(64)
-        sender = NodeMeta(
-            cluster=self._settings.cluster_name,
-            node_id=node_id,
-            time=wall_micros(),
-            latest_time=0,
-            fingerprint=fingerprint,
-            max_value_bytes=0,
-            leaving=False,
-        )
-        return self._client.send(address, with_padding(Message(sender), padding_bytes), _TIMEOUT_SECONDS)
+        question = id_question(self._settings.cluster_name, secrets.randbits(64), wall_micros())
+        return self._client.send(address, with_padding(question, padding_bytes), _TIMEOUT_SECONDS)
 
     def check_all(self, addresses: Sequence[Address], local_node_id: int | None) -> Iterator[Finding]:
         """Checks the peers at `addresses` in parallel, and yields a line of the doctor's report for each.

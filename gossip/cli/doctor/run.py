@@ -15,13 +15,13 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from gossip.cli import DONE, NEGATIVE, write_line
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
-from gossip.cli.doctor.causes import check_cpu, check_wait_numbers, compare_settings, is_throttled, shared_values_in
+from gossip.cli.doctor.causes import check_cpu, check_wait_numbers, compare_settings, is_throttled
 from gossip.cli.doctor.peers import NameLookup, PeerCheck, bind_problem, is_own_host
 from gossip.cli.doctor.ports import PortCheck
 from gossip.cli.doctor.reports import check_atomic_commands, check_refusals
 from gossip.config.setting_warnings import find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, Settings, load_settings
-from gossip.config.shared_settings import shared_values
+from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.container.memory_limit import MemoryLimit
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds import read_seeds

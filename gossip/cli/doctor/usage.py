@@ -10,6 +10,8 @@ from gossip.observability.near_limit import WARN_FROM, Limit
 
 _TIMEOUT_SECONDS = 60.0
 """Seconds that the node gets for its walk through all keys."""
+_IN_USE_FILL = 0.01
+"""The fill from which a cache prefix without keys is a warning. In a new map, each cache is empty."""
 _SHOWN = 5
 """The most prefixes, and the most keys, that one line of the doctor's report names."""
 _KEY_CHARACTERS = 200
@@ -30,6 +32,8 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
     prefixes = [*filter(None, stats.get("cachePrefixes", "").split(","))]
     if prefixes:
         yield ok("eviction", f"cache keys begin with {' or '.join(map(_quote, prefixes))} (CACHE_PREFIXES)")
+        if stats.get("unprotectedEntries") == "0":
+            yield ok("sessions", "Redis and HTTP values with a TTL are protected outside CACHE_PREFIXES")
     else:
         yield ok("eviction", f"the policy is {stats['evictionPolicy']} (EVICTION_POLICY)")
     if stats["notReadyBecause"]:
@@ -37,8 +41,7 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
     try:
         with Client(url, _TIMEOUT_SECONDS, token) as client:
             usage = client.usage()
-            if float(stats["fill"]) >= WARN_FROM:
-                yield from _check_prefixes_match(client, prefixes)
+            yield from _check_prefixes_match(client, prefixes, float(stats["fill"]))
     except GossipcarError as error:
         yield warning("usage", f"the node here did not say what fills its map: {error}")
         return
@@ -48,14 +51,15 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
     yield from describe_usage(usage, float(stats["fill"]))
 
 
-def _check_prefixes_match(client: Client, prefixes: Iterable[str]) -> Iterator[Finding]:
-    """Yields a warning for each of the cache prefixes that no key has. Raises GossipcarError."""
+def _check_prefixes_match(client: Client, prefixes: Iterable[str], fill: float) -> Iterator[Finding]:
+    """Yields a finding for each of the cache prefixes that no key has. Raises GossipcarError."""
+    finding = warning if fill >= _IN_USE_FILL else ok
     for prefix in prefixes:
         if not any(client.keys(prefix)):
-            yield warning(
+            yield finding(
                 "CACHE_PREFIXES",
-                f"no key begins with {_quote(prefix)}, although the map is nearly full: unless that cache is unused or "
-                "all evicted, compare the prefix with those under `usage`",
+                f"no key begins with {_quote(prefix)}: unless that cache is empty, correct the prefix by those under "
+                "`usage`, because a cache outside the prefixes is never evicted",
             )
 
 

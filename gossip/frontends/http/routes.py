@@ -43,7 +43,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
 from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
 from gossip.frontends.http.watch import watch
-from gossip.frontends.http.writes import json_limit, refusal_error, value_limit
+from gossip.frontends.http.writes import json_limit, report_refusal, value_limit
 from gossip.keyspace.effect import NONE
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
@@ -300,7 +300,7 @@ def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Respo
                 services.executor.await_room()
             return handler(services, request)
         except WriteRefused as error:
-            raise refusal_error(services.store, error) from None
+            raise report_refusal(services, error) from None
 
     return answer
 

@@ -100,9 +100,11 @@ REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
 }
 
 
-def refusal_error(store: Store, error: WriteRefused) -> HttpError:
-    """Returns the HTTP error for a request that the executor, the store or the broker has refused."""
-    return row_for(error, REFUSALS)(store, error)
+def report_refusal(services: ApiServices, error: WriteRefused) -> HttpError:
+    """Returns the HTTP error for a refused request, and counts the refusal if the store is full."""
+    if isinstance(error, StoreFull):
+        services.metrics.refused_writes.add("http")
+    return row_for(error, REFUSALS)(services.store, error)
 
 
 def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> Attributes:
@@ -147,7 +149,7 @@ class Write:
         `effect` is the one that the write has without a `condition`. The request waits for the bootstrap here, so
         that it neither holds its body nor begins its TTL meanwhile.
         """
-        self._store = services.store
+        self._services = services
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
         self.waits = "wait" in parameters
         """Whether the response waits for acks."""
@@ -174,15 +176,15 @@ class Write:
         """
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
         if isinstance(outcome, Pending):
-            return Response(202, pending=_AwaitedWrite(self._store, outcome.then(respond), after_plain_wait))
+            return Response(202, pending=_AwaitedWrite(self._services, outcome.then(respond), after_plain_wait))
         return _with_acks(respond(outcome), NO_ACKS_NEEDED) if self.waits else respond(outcome)
 
 
 class _AwaitedWrite:
     """Holds an HTTP response back until its write is no longer pending. Implements `AwaitedEvent`."""
 
-    def __init__(self, store: Store, pending: Pending[Response], after_plain_wait: _Change | None) -> None:
-        self._store = store
+    def __init__(self, services: ApiServices, pending: Pending[Response], after_plain_wait: _Change | None) -> None:
+        self._services = services
         self._pending = pending
         self._after_plain_wait = after_plain_wait
 
@@ -198,7 +200,7 @@ class _AwaitedWrite:
         try:
             response = _with_acks(pending.result(), pending.acks)
         except WriteRefused as error:
-            return refusal_error(self._store, error).response
+            return report_refusal(self._services, error).response
         return self._after_plain_wait(response) if self._after_plain_wait and not pending.has_reserved else response
 
 

@@ -37,7 +37,7 @@ from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.observability.metrics import OTHER_METHOD
 from gossip.security.credentials import Credentials
-from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 from gossip.sync.push.wait_setting import WaitSetting
 
 _Result = Reply | Iterator[bytes]
@@ -210,6 +210,8 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         return STORED_REPLY
 
     def _refusal(self, error: WriteRefused) -> Reply:
+        if isinstance(error, StoreFull):
+            self._port.count_refused_write()
         reply = error_reply(error)
         if reply == UNKNOWN and self._call.label == OTHER_METHOD:
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")

@@ -24,7 +24,7 @@ from gossip.net.connection import COALESCE_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.work import is_slow_work
-from gossip.store.errors import WriteRefused
+from gossip.store.errors import StoreFull, WriteRefused
 
 
 class CommandRunner:
@@ -85,6 +85,8 @@ class CommandRunner:
 
         `label` is the command's name, for the log and the metric.
         """
+        if isinstance(error, StoreFull):
+            self._port.count_refused_write()
         refusal = error_for(error)
         if refusal.is_reported:
             self._port.report_refusal(label, str(refusal))

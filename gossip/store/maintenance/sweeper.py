@@ -25,6 +25,7 @@ class Sweeper:
         """Creates the thread without starting it. The thread calls `each_second` after each sweep."""
         self._each_second = each_second
         self._store = store
+        self._has_evicted = self._has_evicted_tags = False
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="sweep", daemon=True)
 
@@ -43,7 +44,7 @@ class Sweeper:
         return self._thread.is_alive()
 
     def _run(self) -> None:
-        sweeps, has_evicted = itertools.count(1), False
+        sweeps = itertools.count(1)
         sweep_at, renew_at = self._next_second(), 0.0
         while not self._stopping.wait(max(0.0, min(sweep_at, renew_at) - time.monotonic())):
             try:
@@ -55,16 +56,23 @@ class Sweeper:
                     self._store.remove_expired()
                     self._each_second()
                     near_limit.log_new_uses()
-                    if self._store.cache.evictions and not has_evicted:
-                        has_evicted = True  # log only once, because a full cache evicts all the time
-                        self._log_eviction()
+                    self._log_first_evictions()
                     if next(sweeps) % self.RELEASE_EVERY == 0:
                         release_free_memory()
             except Exception:  # a bug may cost one round of expiry, but must not end the thread
                 log.exception("removing expired keys failed")
 
+    def _log_first_evictions(self) -> None:
+        """Logs each kind of eviction only once, because a full cache evicts all the time."""
+        if self._store.cache.evictions and not self._has_evicted:
+            self._has_evicted = True
+            self._log_eviction()
+        if self._store.census.evicted_tags and not self._has_evicted_tags:
+            self._has_evicted_tags = True
+            log.warning("cache tags are evicted", extra={"problem": self._store.census.tag_warning})
+
     def _log_eviction(self) -> None:
-        if self._store.cache_prefixes:
+        if self._store.cache_prefixes and not self._store.census.unprotected_count:
             log.info("the map is full, so it evicts cached values")
         else:
             log.warning(

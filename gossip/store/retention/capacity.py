@@ -68,11 +68,14 @@ class Capacity:
         memory = self._estimate_memory(size, entries)
         return max(size / self._table.max_bytes, entries / self._table.max_entries, memory / self.max_memory)
 
-    def unevictable_fill(self) -> float:
-        """Returns the fraction of the store that no eviction can free, by bytes or entries. Needs no lock."""
+    def unevictable_fill(self, more_bytes: int = 0, more_entries: int = 0) -> float:
+        """Returns the fraction of the store that no eviction can free, by bytes or entries. Needs no lock.
+
+        The arguments add cache entries that are to become unevictable.
+        """
         (size, entries), lru = self.live_usage(), self._lru
         size, entries = size - lru.size - lru.shard_size, entries - lru.count - lru.shard_count
-        return max(size / self._table.max_bytes, entries / self._table.max_entries)
+        return max((size + more_bytes) / self._table.max_bytes, (entries + more_entries) / self._table.max_entries)
 
     def tombstones_fit(self) -> bool:
         """Returns whether the store can keep all of its tombstones in addition to its values."""

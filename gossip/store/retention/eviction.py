@@ -16,6 +16,7 @@ Invariants:
   of the read (see `gossip.store.retention.lru_index`). When the entry nears eviction, that node *promotes* it: it sets
   the last use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two
   messages each time the cache turns over, not one per read.
+- Tags go last: a tag (`gossip.store.retention.census`) is promoted as if it had just been read.
 - No lost reads: a node also promotes a read entry instead of evicting it, and before it adopts a watermark that has
   passed the entry. A peer that has already evicted the entry then gets it back.
 - Partitioned nodes hold back: a node without contact to its peers promotes only entries that it would evict itself.
@@ -38,6 +39,7 @@ from gossip.store.entries.attributes import encode_attributes, replace_last_use
 from gossip.store.entries.entry import INTERNAL, NEVER, Entry, apply_expiry
 from gossip.store.entries.tombstone_rules import PROPAGATION_MICROS, encode_deleted, eviction_tombstone, last_expiry
 from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.census import CacheCensus
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.lru_index import LruIndex, lru_time
 from gossip.store.table import LOCK_BATCH_SIZE, MAX_DIRTY_BYTES, REST_SECONDS, Table
@@ -91,9 +93,18 @@ class LruEvictor:
     Methods need the store's lock held, unless they say otherwise.
     """
 
-    def __init__(self, table: Table, lru: LruIndex, capacity: Capacity, expiry: Expiry, shards: CounterShards) -> None:
+    def __init__(
+        self,
+        table: Table,
+        lru: LruIndex,
+        census: CacheCensus,
+        capacity: Capacity,
+        expiry: Expiry,
+        shards: CounterShards,
+    ) -> None:
         self._table = table
         self._lru = lru
+        self._census = census
         self._capacity = capacity
         self._expiry = expiry
         self._shards = shards
@@ -187,6 +198,10 @@ class LruEvictor:
             self._table.after_change()
             time.sleep(REST_SECONDS)
 
+    def count_dropped_writes(self, count: int) -> None:
+        """Counts writes for which no eviction could make room as evictions of their own values."""
+        self.evictions += count
+
     def _evict_below(self, target: float) -> None:
         """Evicts until the fill is below `target`, or up to `MAX_EVICTED_PER_CHANGE`. Takes the lock itself."""
         budget = MAX_EVICTED_PER_CHANGE
@@ -248,6 +263,7 @@ class LruEvictor:
             if not self._promote(key, entry):
                 if (used := lru_time(entry)) > self.flushed_until:
                     self.evictions += 1
+                    self._census.on_eviction(key, entry)
                     self.evicted_idle_seconds = max(0, now - used) / MICROS
                 self._removals += 1
                 self._remove(key, entry)
@@ -512,9 +528,11 @@ class LruEvictor:
             self._lru.date_reads(before=self._table.clock.issue())
 
     def _promote(self, key: bytes, entry: Entry) -> bool:
-        """Promotes the entry if a client has read it here since its last use. Returns whether it did so."""
+        """Promotes a spared tag, or an entry that a client has read here since its last use. Returns whether it did."""
         table, used = self._table, lru_time(entry)
-        read_at = self._lru.read_at(key, used)
+        read_at = table.clock.issue() if self._census.spares(key, entry) else self._lru.read_at(key, used)
+        if read_at == used:  # an unread tag that is not spared
+            self._lru.exclude_from_passes(key, used)
         if read_at <= max(used, self.watermark) or used <= self.flushed_until:
             return False
         # The time noted for the client's read of this key is in the future, so the clock was set back since.

@@ -102,6 +102,14 @@ class LruIndex:
         else:
             self.pending.pop(key, None)
 
+    def include_in_passes(self, key: bytes, used: UnixMicros) -> None:
+        """Makes promotion passes visit an entry even if it is unread, by noting a read at its last use, `used`."""
+        self.pending[key] = self.read_at(key, used) or used
+
+    def exclude_from_passes(self, key: bytes, used: UnixMicros) -> None:
+        """Undoes `include_in_passes`, once a pass has visited the entry."""
+        self.by_use.set_read_time(key, used, 0)
+
     def date_reads(self, before: UnixMicros) -> None:
         """Gives each key in `reads` a read time just below `before`, the current time or a new write's timestamp.
 

@@ -2,13 +2,13 @@
 
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from random import getrandbits
 from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
-from gossip.clock import MonotonicSeconds, wall_micros
+from gossip.clock import MonotonicSeconds, UnixMicros, wall_micros
 from gossip.observability.logs import FaultReporter, faults_log
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
@@ -117,21 +117,23 @@ class PeerClient:
         """
         if not self.peers.needs_identity_check(address):
             return
-        question = Message(
-            NodeMeta(
-                cluster=own.cluster,
-                node_id=own.node_id,
-                time=own.time,
-                latest_time=0,
-                fingerprint=getrandbits(64),
-                max_value_bytes=0,
-                leaving=False,
-            )
-        )
+        question = id_question(own.cluster, own.node_id, own.time)
         answer = codec.decode(self._transport.post(address, codec.encode(question), timeout))
         self.answered(address, own, answer.sender)
         if address not in self.peers:
             raise PeerDead(f"the node at {address} has gone")
+
+    def ask_stats(self, cluster: str, node_id: int) -> Iterator[dict[str, str]]:
+        """Asks each peer that is presumed alive, and yields its `Message.stats`; no statistics if it fails. Blocks.
+
+        The arguments name this node.
+        """
+        for address in self.peers.presumed_alive().values():
+            try:
+                stats = self.send(address, id_question(cluster, node_id, self._wall()), SILENCE_SECONDS).message.stats
+            except PeerFault:  # the gossip rounds report a failing peer
+                stats = b""
+            yield parse_stats(stats)
 
     def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
         """Updates the membership after a peer answered: LEFT if the peer is stopping, otherwise ALIVE.
@@ -201,6 +203,26 @@ class PeerClient:
             return False
         self.faults.report(fault.kind, str(fault))
         return True
+
+
+def id_question(cluster: str, node_id: int, now: UnixMicros) -> Message:
+    """Returns a message that `only_asks_id`. It reveals nothing about its sender's entries."""
+    return Message(
+        NodeMeta(
+            cluster=cluster,
+            node_id=node_id,
+            time=now,
+            latest_time=0,
+            fingerprint=getrandbits(64),
+            max_value_bytes=0,
+            leaving=False,
+        )
+    )
+
+
+def parse_stats(stats: bytes) -> dict[str, str]:
+    """Returns the statistics in the answer to an `id_question`, by name. Releases before 0.9.0 send none."""
+    return dict(line.partition("=")[::2] for line in stats.decode(errors="replace").splitlines())
 
 
 def _may_be_starting(peer: Member, fault: PeerFault) -> bool:

@@ -407,7 +407,7 @@ class Message:
     has_rebuilt: bool = False
     """In the ack of a commit with deltas: whether the sender has rebuilt all entries, and has handled the commit."""
     stats: bytes = b""
-    """In the answer to a message that `only_asks_id`: some lines of the sender's `/stats`, for the doctor."""
+    """In the answer to a message that `only_asks_id`: some lines of the sender's `/stats`."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
     """The cached wire encoding, for a message that is sent more than once; otherwise empty. See
     `gossip.sync.wire.codec.cache_encodings`."""

@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.metrics.promtool import promtool
 from tests.integration.metrics.scraping import scrape
-from tests.support.cluster import cluster, have_equal_stores
+from tests.support.cluster import cluster, have_equal_stores, peers_flag
 from tests.support.commands import DoctorReport, doctor
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.resp import connected
@@ -146,14 +146,18 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
             counts = dict.fromkeys(("GossipcarSessionsAtRisk", "GossipcarSessionsDropped"), sessions)
             assert_alerts(tmp_path, empty, samples([node]), counts | {"GossipcarStoreNearlyFull": nearly_full})
 
+        assert doctor_at(node, *flags).about("CACHE_PREFIXES")[1].startswith("ok CACHE_PREFIXES: no key begins with")
+        write("page:", 2)
+        (unused,) = doctor_at(node, *flags).about("CACHE_PREFIXES")
+        assert unused.startswith("warning CACHE_PREFIXES: no key begins with 'typo:': unless that cache is empty")
+
         write("session:", 50)
         write("page:", 200)
         assert_counts(sessions=0, nearly_full=0)
         report = doctor_at(node, *flags)
         assert report.about("store") == []
         assert report.about("eviction") == ["ok eviction: cache keys begin with 'page:' or 'typo:' (CACHE_PREFIXES)"]
-        (unused,) = report.about("CACHE_PREFIXES")
-        assert unused.startswith("warning CACHE_PREFIXES: no key begins with 'typo:', although the map is nearly full")
+        assert report.about("CACHE_PREFIXES") == [unused]
 
         write("session:", 85)
         assert_counts(sessions=0, nearly_full=1)
@@ -164,3 +168,35 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
                 memcached.sendall(b"set session 0 600 1\r\n1\r\n")
                 assert memcached.recv(100) == b"STORED\r\n"
         assert_counts(sessions=1, nearly_full=1)
+
+        assert redis.ask("SET", "page:large", bytes(200_000)) == "+OK"
+        assert_alerts(tmp_path, empty, samples([node]), {"GossipcarWritesRefused": 0})
+        assert redis.ask("SET", "session:large", bytes(200_000)).startswith("-OOM ")
+        assert_alerts(tmp_path, empty, samples([node]), {"GossipcarWritesRefused": 1})
+
+
+def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tmp_path: Path) -> None:
+    """The old sessions take 90 % of the map, which is too much to protect, and then under 50 %."""
+    flags = "--redis-port=0", "--max-store-bytes=1M", "--cache-prefixes=page:"
+    alerts = "GossipcarSessionsAtRisk", "GossipcarSessionsDropped"
+    with RunningNode(*flags[:2]) as old, connected(old.redis_port) as redis:
+        redis.pipeline([("SETEX", f"session:{n}", 86_400, bytes(10_000)) for n in range(90)])
+        with RunningNode(*flags, peers_flag([old.peer_port])) as node, connected(node.redis_port) as new_redis:
+            wait_until(lambda: "values outside CACHE_PREFIXES are not protected" in node.log, what="the warning")
+            report, before = doctor_at(node, *flags), samples([node])
+            assert "can still evict 90 of the values with a TTL" in report.about("sessions")[0]
+            assert_alerts(tmp_path, before, before, {"GossipcarSessionsAtRisk": 1})
+
+            new_redis.pipeline([("SET", f"page:{n}", bytes(10_000)) for n in range(12)])
+            wait_until(lambda: "it drops cached values and sessions" in node.log, what="the warning about evictions")
+            assert_alerts(tmp_path, before, samples([node]), {"GossipcarSessionsDropped": 1})
+
+            new_redis.ask("DEL", *(f"session:{n}" for n in range(50)))
+            wait_until(lambda: node.stats()["unprotectedEntries"] == "0", 60, "the protection")
+            new_redis.pipeline([("SADD", f"page:tag:{n}", bytes(10_000)) for n in range(100)])
+            assert new_redis.ask("EXISTS", *(f"session:{n}" for n in range(90))) == 40
+            assert_alerts(tmp_path, before, samples([node]), dict.fromkeys(alerts, 0))
+            wait_until(lambda: "cache tags are evicted" in node.log, what="the warning about tags")
+            report = doctor_at(node, *flags)
+            assert report.about("sessions")[0].startswith("ok sessions: ")
+            assert report.about("tags")[0].startswith("warning tags: sets without a TTL have outgrown 25% of the cache")

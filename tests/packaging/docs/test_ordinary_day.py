@@ -16,6 +16,8 @@ from tests.packaging.docs.shared_configuration import SharedConfiguration
 from tests.packaging.docs.web_application import WebApplication
 from tests.support.deployment import Deployment
 from tests.support.nodes import wait_until
+from tests.support.releases import check_out
+from tests.support.resp import connected
 
 USERS = ["ann", "bob", "eve"]
 """The user whose browser is connected to each pod."""
@@ -24,16 +26,16 @@ USERS = ["ann", "bob", "eve"]
 class Day:
     """Three pods, and what their users have done so far."""
 
-    def __init__(self, stack, packages):
+    def __init__(self, stack, packages, release):
         self._stack = stack
-        cache = f"--cache-prefixes={documented_cache_prefixes('Django')},report/"
         # With the default timeout, the machine's speed would decide how a node ends the stream of a hung application.
-        self.sidecars = stack.enter_context(Deployment(cache, "--request-seconds=600"))
+        self.sidecars = stack.enter_context(Deployment("--request-seconds=600", root=release))
         self.applications, self.chats, self.sessions = {}, {}, {}
         self.configuration = stack.enter_context(SharedConfiguration(self.sidecars, packages))
         for number, node in enumerate(self.sidecars.nodes):
             self.start_application(number, node)
         self.guest = self.applications[1].go_online("guest")
+        self.idle_users = {name: log_in(self.applications[0].url, name) for name in map("idle-{}".format, range(20))}
 
     def start_application(self, number, node):
         self.configuration.start(number, node)
@@ -60,6 +62,17 @@ class Day:
         for part in range(17):
             self.applications[number].call("crawl", [f"{site}/{part}/{page}" for page in range(10)], 400_000)
 
+    def ask_cache(self, number, *command):
+        """Returns a pod's reply to a Redis command in the cache's database."""
+        with connected(self.sidecars.nodes[number].redis_port) as redis:
+            return redis.pipeline([("SELECT", 1), command])[1]
+
+    def check_unread_values(self):
+        """Asserts that each pod has the values that no client reads during the day: idle sessions, and a tag."""
+        for number, application in self.applications.items():
+            assert [user(application.url, cookies) for cookies in self.idle_users.values()] == [*self.idle_users]
+            assert sorted(self.ask_cache(number, "SMEMBERS", "tag:tea")) == [b"black", b"green"]
+
     def check(self, hour):
         """Asserts that the users of each pod see the work of `hour`, and are all still logged in."""
         for application in self.applications.values():
@@ -78,6 +91,22 @@ class Day:
         wait_until(lambda: call("price", "tea", hour) == hour, what="the invalidation")
         assert [call(cached, hour, "second") for cached in ("page", "report")] == ["first", "first"]
         wait_until(lambda: not call("may_log_in", hour), what="the rate limit")
+
+
+def upgrade_adds_cache_prefixes(day):
+    """The old release has idle users, cached pages and a tag. After the rollout, a crawler fills the cache."""
+    day.applications[0].call("crawl", [f"old/{page}" for page in range(10)], 400_000)
+    day.ask_cache(0, "SADD", "tag:tea", "green")
+    day.sidecars.upgrade(f"--cache-prefixes={documented_cache_prefixes('Django')},report/")
+    for number, old in [*day.applications.items()]:
+        with day.sidecars.replaced(number) as node:
+            day.start_application(number, node)
+            old.close()
+    day.ask_cache(1, "SADD", "tag:tea", "black")
+    wait_until(lambda: day.sidecars.nodes[0].stats()["unprotectedEntries"] == "0", 60, "protected sessions")
+    day.crawl(0, "first")
+    assert day.applications[0].call("page", "old/0", "anew") == "anew"
+    day.check_unread_values()
 
 
 def sidecar_restarts(day):
@@ -110,9 +139,8 @@ def pod_hangs(day):
 
 
 def rollout(day):
-    """A crawler fills the cache, and then turns it over while each new pod starts."""
+    """A crawler turns the cache over while each new pod starts."""
     idle_user = log_in(day.applications[0].url, "idle")
-    day.crawl(0, "first")
     for number, old in [*day.applications.items()]:
         with ThreadPoolExecutor(1) as thread:
             crawler = thread.submit(day.crawl, (number + 1) % 3, number)
@@ -122,14 +150,18 @@ def rollout(day):
                 day.work(f"rollout-{number}")
                 old.close()
     day.check("rollout-2")
+    day.check_unread_values()
     assert [user(application.url, idle_user) for application in day.applications.values()] == ["idle"] * 3
     assert [day.applications[0].call(cached, "morning", "anew") for cached in ("page", "report")] == ["anew"] * 2
 
 
 @pytest.mark.early
-def test_each_use_stays_right_through_a_restart_a_hung_pod_and_a_rollout(packages, is_full_run):
+def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_rollout(
+    packages, is_full_run, tmp_path_factory
+):
     with ExitStack() as stack:
-        day = Day(stack, packages)
+        day = Day(stack, packages, check_out("0.10.0", tmp_path_factory))
+        upgrade_adds_cache_prefixes(day)
         day.work("morning")
         day.check("morning")
         sidecar_restarts(day)

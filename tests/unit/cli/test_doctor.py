@@ -4,12 +4,12 @@ from typing import Any
 import pytest
 
 from gossip.cli.doctor import warning, wrong
-from gossip.cli.doctor.causes import check_wait_numbers, compare_settings, shared_values_in
+from gossip.cli.doctor.causes import check_wait_numbers, compare_settings
 from gossip.cli.doctor.peers import check_reply
 from gossip.cli.doctor.reports import check_agreement, check_refusals, check_releases, check_store
 from gossip.cli.doctor.run import check_scripts, check_waits
 from gossip.config.settings import load_settings
-from gossip.config.shared_settings import shared_values
+from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits

@@ -102,3 +102,22 @@ def test_open_client_port_without_tokens_is_warned_about():
     warning = "anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE"
     assert warnings(**environ) == [warning]
     assert warnings(**environ, CLIENT_TOKEN_FILE="tokens") == []
+
+
+@pytest.mark.parametrize(
+    ("values", "advice"),
+    [
+        ("false OFF 'no' None null 0 db1:,off", "to turn the setting off, leave it empty"),
+        ("1 redis://localhost:6379/1 rediss://:hunter2@redis/1?x=y localhost:6379/1", "database 1, write db1:"),
+        ("true On 16 redis://localhost redis://localhost/0 http://localhost:80/map", "or db1: for Redis' database 1"),
+    ],
+)
+def test_cache_prefix_that_looks_like_something_else_gets_advice(values, advice):
+    for value in values.split():
+        (text,) = (text for text in warnings(CACHE_PREFIXES=value) if "CACHE_PREFIXES" in text)
+        assert text.endswith(advice)
+        assert "hunter2" not in text
+
+
+def test_usual_cache_prefixes_get_no_warning():
+    assert warnings(CACHE_PREFIXES="db1:,cache/,:1:,1:,v2,offers,no:,cache:1,flask_cache_,/pages/") == warnings()

@@ -1,53 +1,23 @@
 """The conversion of values between eviction policies, on nodes whose ticks and gossip the test drives."""
 
-import threading
-
 import pytest
 
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import conversion
 from gossip.keyspace.attributes import make_attributes
-from gossip.keyspace.conversion import Converter
 from gossip.keyspace.policy import ALLKEYS_LRU, VOLATILE_LRU
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import HASH
-from tests.unit.keyspace.cluster import Cluster, give_up_soon
-
-
-class Nodes(Cluster):
-    """Nodes with a converter each. Only the first has `allkeys-lru`."""
-
-    def __init__(self) -> None:
-        super().__init__(3)
-        self.first.store.eviction_policy = "allkeys-lru"
-        self.converters = [
-            Converter(node.store, node.services.executor, node.services.new_write_record(), gossip_interval=1)
-            for node in self.nodes
-        ]
-
-    def tick(self, count: int = 1, converters: slice = slice(None)) -> None:
-        """Lets seconds pass. In each, the converters finish their work, and then all nodes get in sync."""
-        for _ in range(count):
-            for converter in self.converters[converters]:
-                converter.tick()
-                for thread in threading.enumerate():
-                    if thread.name == "convert":
-                        thread.join()
-            items = [item for node in self.nodes for item in node.store.items()]
-            for node in self.nodes:
-                node.store.merge(items)
-
-    def evictable(self, key: bytes) -> list[bool]:
-        return [node.store.get(key).is_evictable for node in self.nodes]
-
+from tests.unit.keyspace.cluster import give_up_soon
+from tests.unit.keyspace.converters import Nodes
 
 VOLATILE_NODES = slice(1, None)
 
 
 @pytest.fixture
 def nodes() -> Nodes:
-    return Nodes()
+    return Nodes(first_policy="allkeys-lru")
 
 
 @pytest.mark.slow

@@ -1,0 +1,91 @@
+"""Counts the two kinds of cache entries that a node with CACHE_PREFIXES would rather not evict.
+
+- A *tag* is a set or sorted set without a TTL under the prefixes. It must outlast the entries that it lists, although
+  their hits never read it. So it counts as just read, while the tags stay within their share of the cache.
+- An *unprotected* value is a cache entry with a TTL outside the prefixes, such as a session from before the setting.
+  Those that only a memcached client can have written don't count. `gossip.keyspace.protection` deals with the others.
+"""
+
+from gossip.clock import UnixMicros
+from gossip.store.entries.entry import INTERNAL, Entry, entry_size
+from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
+from gossip.store.entries.writers import must_be_from_memcached
+from gossip.store.retention.lru_index import LruIndex
+from gossip.store.table import ENTRY_OVERHEAD
+
+MAX_TAG_SHARE = 1 / 4
+"""The fraction of the cache's memory up to which tags are spared. Applications seldom prune their tags, and some cache
+whole sets, so without a bound these would displace all other cache entries."""
+
+MAX_LISTED_KEYS = 10_000
+"""The most keys of unprotected values that a node remembers."""
+
+
+class CacheCensus:
+    """The tags and the unprotected values of a store. The store's lock guards all but reading a number."""
+
+    def __init__(self, lru: LruIndex, cache_prefixes: tuple[bytes, ...]) -> None:
+        self._lru = lru
+        self._prefixes = cache_prefixes
+        self._tag_memory = 0
+        self.evicted_tags = 0
+        """Number of tags evicted since the start."""
+        self.unprotected_count = self.unprotected_size = 0
+        """Number and bytes of the unprotected values."""
+        self._unprotected_keys: set[bytes] = set()
+
+    def on_change(
+        self, key: bytes, old: Entry | None, new: Entry | None, old_use: UnixMicros, new_use: UnixMicros, _growth: int
+    ) -> None:
+        """Updates the counts for a key whose entry has changed. Call it after `LruIndex.on_change`."""
+        if key.startswith(self._prefixes):
+            # Each fill and each eviction comes here. Comparing lengths first spares strings all further calls.
+            if old and len(old.attributes) >= MIN_TYPED_BYTES and old_use and self._is_tag(key, old):
+                self._tag_memory -= entry_size(key, old) + ENTRY_OVERHEAD
+            if new and len(new.attributes) >= MIN_TYPED_BYTES and new_use and self._is_tag(key, new):
+                self._tag_memory += entry_size(key, new) + ENTRY_OVERHEAD
+                self._lru.include_in_passes(key, new_use)  # promotes it long before a peer's watermark can pass it
+        elif key[0] != INTERNAL:
+            if old and old_use and is_protectable(old):
+                self.unprotected_count -= 1
+                self.unprotected_size -= entry_size(key, old)
+                self._unprotected_keys.discard(key)
+            if new and new_use and is_protectable(new):
+                self.unprotected_count += 1
+                self.unprotected_size += entry_size(key, new)
+                if len(self._unprotected_keys) < MAX_LISTED_KEYS:
+                    self._unprotected_keys.add(key)
+
+    def unprotected_keys(self) -> list[bytes] | None:
+        """Returns the keys of the unprotected values; None if they were too many to remember."""
+        return [*self._unprotected_keys] if len(self._unprotected_keys) == self.unprotected_count else None
+
+    def spares(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether a cache entry is a tag that counts as just read."""
+        lru = self._lru
+        tags_fit = 0 < self._tag_memory <= MAX_TAG_SHARE * (lru.size + ENTRY_OVERHEAD * lru.count)
+        return tags_fit and self._is_tag(key, entry)
+
+    def on_eviction(self, key: bytes, entry: Entry) -> None:
+        """Counts a cache entry that is about to be evicted, if it is a tag."""
+        if self._tag_memory and self._is_tag(key, entry):
+            self.evicted_tags += 1
+
+    @property
+    def tag_warning(self) -> str:
+        """A sentence about the evicted tags, with its remedy; empty if there were none."""
+        if not self.evicted_tags:
+            return ""
+        return (
+            f"sets without a TTL have outgrown {MAX_TAG_SHARE:.0%} of the cache, and this node has evicted "
+            f"{self.evicted_tags:,} of them; if they are cache tags, invalidations miss values: empty the cache, and "
+            "prune its tags or raise MAX_STORE_BYTES"
+        )
+
+    def _is_tag(self, key: bytes, entry: Entry) -> bool:
+        return entry.value_type in (SET, SORTED_SET) and not entry.expires_at and key.startswith(self._prefixes)
+
+
+def is_protectable(cache_entry: Entry) -> bool:
+    """Returns whether a cache entry is an unprotected value, given that its key is outside the prefixes."""
+    return cache_entry.expires_at > 0 and not must_be_from_memcached(cache_entry)
