@@ -163,10 +163,10 @@ class Converter:
             return
         census = self._store.census
         with self._store.lock:
-            keys, count = census.unprotected_keys(), census.unprotected_count
+            keys = census.unprotected_keys()
         slices = self._scan() if keys is None else _slices(keys)
         if self._convert_all(slices, _is_unprotected, self._protection.has_room):
-            log.info("protected values outside CACHE_PREFIXES", extra={"values": count})
+            log.info("protected values outside CACHE_PREFIXES", extra={"left": census.unprotected_count})
 
     def _scan(self) -> Iterator[Sequence[bytes]]:
         """Yields all keys in slices. Each node begins at a random key, so that nodes seldom want the same keys."""

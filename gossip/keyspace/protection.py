@@ -59,7 +59,8 @@ class Protection:
     def check(self) -> bool:
         """Looks for an obstacle, and logs a new one. Returns whether there is none. Blocks."""
         before, self._obstacle = self._obstacle, self._find_obstacle()
-        if self._obstacle not in ("", before) and (warning := self.warning):
+        # In each rollout, some peer stops answering. The gossip rounds log the peers that should answer.
+        if self._obstacle not in ("", before, _UNKNOWN_PEER) and (warning := self.warning):
             log.warning("values outside CACHE_PREFIXES are not protected", extra={"problem": warning})
         return not self._obstacle
 

@@ -20,10 +20,11 @@ import pytest
 from tests.support.nodes import wait_until
 
 _RUN_WITH_DNS_SERVER = """
-import runpy, sys
+import os, runpy, sys
 import dns.resolver
 dns.resolver.Resolver.read_resolv_conf = lambda self, _: vars(self).update(_nameservers=["127.0.0.1"], port={port})
 del sys.argv[0]
+sys.path[0] = os.path.dirname(sys.argv[0])
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 

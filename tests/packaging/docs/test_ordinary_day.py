@@ -95,6 +95,7 @@ class Day:
 
 def upgrade_adds_cache_prefixes(day):
     """The old release has idle users, cached pages and a tag. After the rollout, a crawler fills the cache."""
+    assert day.sidecars.nodes[0].stats()["version"] == "0.10.0"
     day.applications[0].call("crawl", [f"old/{page}" for page in range(10)], 400_000)
     day.ask_cache(0, "SADD", "tag:tea", "green")
     day.sidecars.upgrade(f"--cache-prefixes={documented_cache_prefixes('Django')},report/")
