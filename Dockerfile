@@ -9,16 +9,15 @@ COPY requirements-image.txt /tmp/
 RUN pip install --no-cache-dir --no-compile --disable-pip-version-check --root-user-action=ignore \
         --require-hashes --target=/app -r /tmp/requirements-image.txt \
  && rm /app/lupa/lua5[2-9].* /app/lupa/luajit*
+COPY deploy/compile_node.py /tmp/
 COPY gossipcar.py ./
 COPY gossip ./gossip
 # Compile now, because the root file system may be read-only at run time. The sources in an image don't change, so Python
 # need not check them. Set file modes, because those of a checkout depend on the umask and the node runs as another user.
-# To keep the image small, the compiled modules replace the node's sources, and have no column numbers, docstrings or
-# asserts, which only narrow types. The Python client keeps its sources, because applications import it. Its
+# To keep the image small, compiled modules have no column numbers, and replace the node's sources. The Python client's
 # asyncio and pytest modules aren't compiled, because neither the node nor its commands import them. Python loads its
 # other compiled modules only without `.opt-2` in their names.
-RUN python -X no_debug_ranges -m compileall -q -o 2 -b -x '^/app/gossip/client/' /app/gossip \
- && python -c 'import pathlib; [file.with_suffix(".py").unlink() for file in pathlib.Path("gossip").rglob("*.pyc")]' \
+RUN python -X no_debug_ranges /tmp/compile_node.py /app/gossip \
  && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash -x '/gossip/client/' /app \
  && python -X no_debug_ranges -m compileall -q -o 2 --invalidation-mode=unchecked-hash -x '/(async_client|testing)' /app/gossip/client \
  && python -c 'import pathlib; [file.replace(str(file).replace(".opt-2", "")) for file in [*pathlib.Path("gossip").rglob("*.opt-2.pyc")]]' \

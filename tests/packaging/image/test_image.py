@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import gossip
+from gossip.parsing.units import to_bytes
 from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine
 from tests.packaging.manifests.manifest import load
@@ -144,6 +145,16 @@ files = [module.__cached__ for module in sys.modules.values() if getattr(module,
 print(len(files) > 100, [file for file in files if not os.path.exists(file)])
 """
     assert run_python(engine, image, program) == "True []\n"
+
+
+def test_compiled_node_keeps_its_line_numbers_and_the_client_its_annotations(engine: Engine, image: str) -> None:
+    program = """
+from gossip.client import Client
+from gossip.parsing.units import to_bytes
+print(to_bytes.__code__.co_filename, to_bytes.__code__.co_firstlineno, "return" in Client.get.__annotations__)
+"""
+    line = to_bytes.__code__.co_firstlineno
+    assert run_python(engine, image, program) == f"/app/gossip/parsing/units.py {line} True\n"
 
 
 def test_node_can_write_no_file_outside_tmp(engine: Engine, image: str) -> None:
