@@ -1,6 +1,7 @@
 """Writes the manual's reference tables from the code: `python -m docs.generate`.
 
 In a page, the line `<!-- generated: NAME -->` marks the table that follows it. A test fails if a table is outdated.
+It also copies the alerts into the Helm chart.
 """
 
 import re
@@ -23,6 +24,7 @@ from gossip.node import Node
 from gossip.observability.near_limit import Limit
 
 DOCS = Path(__file__).parent
+DEPLOY = DOCS.with_name("deploy")
 
 Table = list[Sequence[str]]
 """Rows of cells. The first row is the header."""
@@ -140,8 +142,14 @@ def tables() -> dict[str, Table]:
     }
 
 
+def alerts_of_the_chart() -> str:
+    """Returns the chart's copy of the alerts. Helm reads no file outside a chart, and `cp -R` would break a symlink."""
+    notice = "# Don't edit this copy of deploy/alerts.yaml, which `python -m docs.generate` writes.\n\n"
+    return notice + (DEPLOY / "alerts.yaml").read_text("utf-8")
+
+
 def generate() -> dict[Path, str]:
-    """Returns the up-to-date text of each page. Raises KeyError unless each table is on exactly one page."""
+    """Returns the up-to-date text of each file. Raises KeyError unless each table is on exactly one page."""
     unused = tables()
     pages = {
         page: _MARKED_TABLE.sub(lambda mark: mark[1] + _to_markdown(unused.pop(mark[2])), page.read_text("utf-8"))
@@ -149,7 +157,7 @@ def generate() -> dict[Path, str]:
     }
     if unused:
         raise KeyError(f"no page has the tables {[*unused]}")
-    return pages
+    return pages | {DEPLOY / "helm" / "alerts.yaml": alerts_of_the_chart()}
 
 
 def _as_code(names: Iterable[str]) -> str:

@@ -15,6 +15,20 @@ secretName: gossipcar-peers
 # Setting or emptying it loses the map, unless you follow docs/tls.md.
 tlsSecretName: ""
 
+# Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
+mapSize: ""
+
+# How the keys of your cache begin, each in quotes: ["db1:", "cache/"]. A full map then evicts these, and keeps the
+# sessions. On the command line: --set 'gossipcar.cachePrefixes={db1:,cache/}'.
+cachePrefixes: []
+
+# A JSON file in your chart with the map's initial values, such as flags.json. Include `gossipcar.seedConfigMap` once.
+seedFile: ""
+
+# Labels of the PodMonitor and the PrometheusRule. kube-prometheus-stack ignores both unless the label `release` names
+# that chart's release.
+monitoringLabels: {}
+
 # Settings of the node (docs/configuration.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` to open those ports.
 # The ports, the probes and the Service follow PEER_PORT, HEALTH_PORT and PEER_TLS_CERT.
 env:
@@ -23,13 +37,17 @@ env:
   CLIENT_PORT: 80
   MAX_STORE_BYTES: 67108864
 
-# If you raise MAX_STORE_BYTES, raise the memory limit, too (docs/sizing.md).
+# Further mounts of your pod's volumes in the sidecar, as for CLIENT_TOKEN_FILE.
+volumeMounts: []
+
+# The memory follows `mapSize`, unless you set it; it doesn't follow MAX_STORE_BYTES in `env`. The defaults are written
+# in Ki, so that the templates can tell them from your own 192Mi or 448Mi.
 resources:
   requests:
     cpu: 50m
-    memory: 192Mi
+    memory: 196608Ki
   limits:
-    memory: 448Mi
+    memory: 458752Ki
 
 # Meets the pod security standard `restricted`. It names no user, because OpenShift chooses one. If your pod has
 # `runAsUser: 0`, add `runAsUser: 65532`.

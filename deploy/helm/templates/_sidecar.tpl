@@ -11,7 +11,7 @@
 {{/* The sidecar of a hook. Helm runs hooks before it creates the Service, so the node must start without it. */}}
 {{- define "gossipcar.hookSidecar" -}}
 {{- $env := dict "WAIT_FOR_SUCCESSOR" "off" "BOOTSTRAP_POLICY" "best-effort" -}}
-{{ include "gossipcar.container" (dict "root" . "env" $env) }}
+{{ include "gossipcar.container" (dict "root" . "env" $env "isHook" true) }}
 {{- end }}
 
 {{/* The container of these templates. `root` is the chart's context, and `env` has settings that override its values. */}}
@@ -27,6 +27,9 @@
   {{- $_ := set $env "PEER_TLS_KEY" "/run/gossipcar-tls/tls.key" -}}
   {{- $_ := set $env "PEER_TLS_CA" "/run/gossipcar-tls/ca.crt" -}}
 {{- end -}}
+{{- $derived := include "gossipcar.derivedSettings" .root | fromJson -}}
+{{- /* Helm runs hooks before it creates the seed's ConfigMap. A pod waits only for the volumes that it mounts. */ -}}
+{{- if .isHook }}{{ $_ := unset $derived "SEED_FILE" }}{{ end -}}
 {{- $healthPort := include "gossipcar.healthPort" .root -}}
 {{- $probedPort := empty $healthPort | ternary "peers" "health" -}}
 - name: gossipcar
@@ -49,7 +52,7 @@
       valueFrom:
         fieldRef:
           fieldPath: metadata.name
-    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) .env }}
+    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) $derived .env }}
     {{- if not (kindIs "invalid" $value) }}
     - name: {{ $name }}
       {{- /* Helm reads numbers as floats, and without toJson it prints 67108864 as 6.7108864e+07. */}}
@@ -87,10 +90,10 @@
     timeoutSeconds: 5
     failureThreshold: 3
   resources:
-    {{- toYaml $values.resources | nindent 4 }}
+    {{- include "gossipcar.resources" .root | nindent 4 }}
   securityContext:
     {{- toYaml $values.securityContext | nindent 4 }}
-  {{- if or $values.secretName $values.tlsSecretName }}
+  {{- if or $values.secretName $values.tlsSecretName $derived.SEED_FILE $values.volumeMounts }}
   volumeMounts:
     {{- if $values.secretName }}
     - name: gossipcar-peers
@@ -102,10 +105,18 @@
       mountPath: /run/gossipcar-tls
       readOnly: true
     {{- end }}
+    {{- if $derived.SEED_FILE }}
+    - name: gossipcar-seed
+      mountPath: /run/gossipcar-seed
+      readOnly: true
+    {{- end }}
+    {{- with $values.volumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   {{- end }}
 {{- end }}
 
-{{/* The volumes with the peer secret and the certificate, as items of the pod's `volumes`. */}}
+{{/* The volumes with the peer secret, the certificate and the seed file, as items of the pod's `volumes`. */}}
 {{- define "gossipcar.volumes" -}}
 {{- with .Values.gossipcar.secretName -}}
 - name: gossipcar-peers
@@ -117,6 +128,23 @@
   secret:
     secretName: {{ quote . }}
 {{- end }}
+{{- if .Values.gossipcar.seedFile }}
+- name: gossipcar-seed
+  configMap:
+    name: {{ include "gossipcar.serviceName" . }}-seed
+{{- end }}
+{{- end }}
+
+{{/* The item of the pod's `topologySpreadConstraints` with which a failed machine costs few copies of the map. */}}
+{{- define "gossipcar.topologySpreadConstraints" -}}
+- maxSkew: 1
+  topologyKey: kubernetes.io/hostname
+  whenUnsatisfiable: ScheduleAnyway
+  labelSelector:
+    matchLabels:
+      {{- include "gossipcar.podLabels" . | nindent 6 }}
+  {{- /* The old pods of a rollout are about to stop, so they don't count. */}}
+  matchLabelKeys: [pod-template-hash]
 {{- end }}
 
 {{/* The item of the pod's `securityContext.sysctls` that lets the node open port 80 without root. */}}

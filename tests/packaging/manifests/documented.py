@@ -2,7 +2,6 @@
 
 import copy
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -31,7 +30,8 @@ def commands(page: str, word: str) -> list[str]:
 BLOCK, BLOCK_OBJECTS = _blocks("yaml", INSTALL_PAGE)
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
 KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
-HELM_CHART, HELM_TEMPLATE, HELM_VALUES = _blocks("yaml", HELM_PAGE)
+HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS, HELM_SEED = _blocks("yaml", HELM_PAGE)
+(HELM_FLAGS,) = _blocks("json", HELM_PAGE)
 POLICIES = _blocks("yaml", POLICIES_PAGE)
 (HOST_NETWORK,) = _blocks("yaml", PLATFORMS_PAGE)
 TLS_BLOCK, TLS_VALUES = _blocks("yaml", TLS_PAGE)
@@ -79,7 +79,8 @@ def copy_components(folder: Path) -> None:
 
 def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES, name: str = "shop") -> str:
     """Writes an application's Helm chart that uses the library chart as the manual says. Returns the chart's path."""
-    shutil.copytree(HELM, folder / "charts" / "gossipcar")
+    command = commands(HELM_PAGE, "cp -R")[-1]
+    subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
     (folder / "Chart.yaml").write_text(HELM_CHART.replace("name: shop", f"name: {name}"))
     (folder / "values.yaml").write_text(values)
     (folder / "templates").mkdir()

@@ -13,7 +13,7 @@ from tests.packaging.manifests.documented import (
     render_example,
     write_chart,
 )
-from tests.packaging.manifests.manifest import Manifest, helm, parse
+from tests.packaging.manifests.manifest import Manifest, helm, load, parse
 
 
 @pytest.fixture(scope="module")
@@ -49,6 +49,9 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path, values, c
     for manifest in (release, kustomized):
         for items in (*(manifest.node[key] for key in ("env", "ports", "volumeMounts")), manifest.pod["volumes"]):
             items.sort(key=lambda item: item["name"])
+    (spreading,) = load().pod["topologySpreadConstraints"]
+    selector = {"labelSelector": {"matchLabels": {"gossipcar": "shop-peers"}}}
+    assert release.pod.pop("topologySpreadConstraints") == [spreading | selector]
     assert release.pod == {name: kustomized.pod[name] for name in release.pod}
     assert release.pod.keys() == {"securityContext", "initContainers", "containers", "volumes"}
 
@@ -73,6 +76,7 @@ def test_values_replace_and_remove_settings(chart, tmp_path):
     values.write_text("""
 gossipcar:
   secretName: ""
+  mapSize: ""
   resources: {limits: {memory: 1Gi}}
   env: {MAX_STORE_BYTES: 134217728, GOSSIP_INTERVAL: 0.5, REDIS_WAIT: 0, CLUSTER_NAME: "a: b", PEER_ADMISSION: null}
 """)

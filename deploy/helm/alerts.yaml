@@ -1,0 +1,233 @@
+# Don't edit this copy of deploy/alerts.yaml, which `python -m docs.generate` writes.
+
+# Alerting rules for Prometheus. Each `runbook_url` names the heading in docs/runbook.md that says what to do. To make
+# these paths links in your notifications, put the web address of your clone of the repository before `docs/`.
+#
+# The labels `namespace`, `job` and `gossipcar` together identify a map; docs/monitoring.md shows how to set them.
+groups:
+  - name: gossipcar
+    rules:
+      - alert: GossipcarMapEmptied
+        # The fullest node counts, because new nodes are empty until they have copied the map. The part after `unless`
+        # leaves out a drop that a node has seen itself, even if it has been replaced since: keys expire, and
+        # applications flush their caches.
+        expr: |
+          max by (namespace, job, gossipcar) (gossipcar_store_entries - gossipcar_store_tombstones)
+            < 0.1 * max by (namespace, job, gossipcar) (
+              max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+            )
+          unless on (namespace, job, gossipcar) (
+            max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              > on (namespace, job, gossipcar) group_left () 0.1 * max by (namespace, job, gossipcar) (
+                max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              )
+            and last_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              < on (namespace, job, gossipcar) group_left () 0.1 * max by (namespace, job, gossipcar) (
+                max_over_time((gossipcar_store_entries - gossipcar_store_tombstones)[1h:1m])
+              )
+            unless changes(process_start_time_seconds[1h]) > 0
+          )
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The map of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            has only {{ $value }} keys left
+          description: More than nine tenths of its keys have gone from all nodes within an hour.
+          runbook_url: docs/runbook.md#gossipcarmapemptied
+      - alert: GossipcarNotAgreeing
+        # During writes, healthy nodes may always differ a little. But each sync then exchanges all differences, which
+        # counts as `complete`. If a value is too large for a peer, the alert names the nodes that have the value.
+        expr: |
+          sum without (result) (increase(gossipcar_exchanges_begun_total{result=~"agreed|complete"}[10m])) == 0
+            and sum without (result) (increase(gossipcar_exchanges_begun_total{result="partial"}[10m])) > 0
+            or sum without (kind) (increase(gossipcar_faults_total{kind="entry withheld"}[10m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not get in sync with its peers"
+          description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
+          runbook_url: docs/runbook.md#gossipcarnotagreeing
+      - alert: GossipcarNoPeers
+        # Nodes sync once per GOSSIP_INTERVAL. If you set it to 30 s or more, raise the 60. A node's first sync is
+        # its copy of the map, which GossipcarWaitingForMap covers. The last line finds a copy in releases before 0.9.
+        expr: |
+          gossipcar_last_exchange_age_seconds > 60
+            unless gossipcar_bootstrapping == 1
+            unless (gossipcar_last_exchange_age_seconds == +Inf and increase(gossipcar_entries_received_total[2m]) > 0)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} syncs with no peer"
+          description: Writes to this node don't reach other nodes, and are lost if it stops.
+          runbook_url: docs/runbook.md#gossipcarnopeers
+      - alert: GossipcarPeerPortClosed
+        # A network policy leaves open connections alone, so replication may work until the next rollout. But each
+        # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
+        # A mesh's proxy in the pod accepts each connection, so there the request times out: `exchange failed`.
+        # Requests to throttled pods time out in a healthy rollout, too, so timeouts count only while no sync succeeds.
+        expr: |
+          sum without (kind) (
+            increase(gossipcar_faults_total{kind=~"peer not reachable|unexpected answer"}[2m])
+              or (
+                increase(gossipcar_faults_total{kind="exchange failed"}[2m])
+                  and ignoring (kind) gossipcar_last_exchange_age_seconds > 30
+              )
+          ) > 10
+            or up{instance=~".+:4674[78]"} == 0
+            or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Connections to or from {{ $labels.instance }} keep failing"
+          description: If a policy blocks the peer port, the next rollout stalls, or loses the map.
+          runbook_url: docs/runbook.md#gossipcarpeerportclosed
+      - alert: GossipcarStartedWithoutMap
+        # The metric stays at 1 if the peers never return, so the alert ends after an hour.
+        expr: gossipcar_bootstrap_incomplete == 1 and time() - process_start_time_seconds < 3600
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has started without the map of its peers"
+          description: Pause the rollout, if one is running. The map is lost when the last old pod stops.
+          runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
+      - alert: GossipcarWaitingForMap
+        # A copy that advances counts, too, because the startup probe ends it after nine minutes. The last value
+        # bridges the restart that follows, and `up` ends the alert with the pod.
+        expr: last_over_time(gossipcar_bootstrapping[10m]) == 1 and on (job, instance, pod) up
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting for the map for over five minutes"
+          description: Its application can't start, so a rollout stalls. Its log names the cause. Keep the old pods.
+          runbook_url: docs/runbook.md#gossipcarwaitingformap
+      - alert: GossipcarStoreNearlyFull
+        # With CACHE_PREFIXES, this is the first warning about growing sessions, so it comes at 80 percent.
+        expr: |
+          (gossipcar_store_bytes - gossipcar_cache_bytes - (gossipcar_store_tombstone_bytes or 0 * gossipcar_store_bytes))
+              / gossipcar_store_limit_bytes > 0.9
+            or (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+              / gossipcar_store_limit_entries > 0.9
+            or (
+              (gossipcar_store_bytes - gossipcar_cache_bytes - gossipcar_store_tombstone_bytes)
+                / gossipcar_store_limit_bytes > 0.8
+              or (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+                / gossipcar_store_limit_entries > 0.8
+            ) and gossipcar_cache_prefixes > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has reached {{ $value | humanizePercentage }} of its limit"
+          description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
+          runbook_url: docs/runbook.md#gossipcarstorenearlyfull
+      - alert: GossipcarCacheTooSmall
+        expr: |
+          sum without (result) (rate(gossipcar_cache_reads_total{result="hit"}[30m]))
+            / sum without (result) (rate(gossipcar_cache_reads_total[30m])) < 0.5
+            and rate(gossipcar_cache_evictions_total[30m]) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has a hit rate of only {{ $value | humanizePercentage }}"
+          description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
+          runbook_url: docs/runbook.md#gossipcarcachetoosmall
+      - alert: GossipcarSessionsAtRisk
+        # A full map evicts, and no error tells the clients. So this warns from 80 percent if eviction is about to
+        # begin, or if values that can't be evicted hold over a quarter of the map. A full cache alone is healthy.
+        # CACHE_PREFIXES protects sessions, except those of memcached clients.
+        expr: |
+          max by (namespace, job, gossipcar) (
+            gossipcar_store_fill_ratio and gossipcar_cache_entries > 0
+            unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
+          ) > 0.8
+          and (
+            sum by (namespace, job, gossipcar) (increase(gossipcar_cache_evictions_total[1d])) == 0
+            or max by (namespace, job, gossipcar) (
+              (gossipcar_store_bytes - gossipcar_store_tombstone_bytes - gossipcar_cache_bytes)
+                / gossipcar_store_limit_bytes
+            ) > 0.25
+            or max by (namespace, job, gossipcar) (
+              (gossipcar_store_entries - gossipcar_store_tombstones - gossipcar_cache_entries)
+                / gossipcar_store_limit_entries
+            ) > 0.25
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The map of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            is {{ $value | humanizePercentage }} full, with sessions at risk
+          description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+          runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+      - alert: GossipcarSessionsDropped
+        # Set the 7200 to the seconds for which your users may be idle and stay logged in. If your application only
+        # caches, remove this alert.
+        expr: |
+          gossipcar_cache_evicted_idle_seconds < 7200 and increase(gossipcar_cache_evictions_total[1h]) > 0
+          unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} evicts values that were used {{ $value | humanizeDuration }} ago"
+          description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+          runbook_url: docs/runbook.md#gossipcarsessionsdropped
+      - alert: GossipcarNearLimit
+        # A node reports a use for an hour, so one use is enough to fire the alert. The lifetimes of the certificate
+        # and of its CA are limits, too.
+        expr: max by (namespace, job, gossipcar, limit) (gossipcar_near_limit_ratio) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            has reached {{ $value | humanizePercentage }} of the limit {{ $labels.limit }}
+          description: At 100 percent, clients get errors, memory runs out, or a certificate expires. Run the doctor.
+          runbook_url: docs/runbook.md#gossipcarnearlimit
+      - alert: GossipcarClockOff
+        expr: gossipcar_clock_offset_seconds > gossipcar_clock_offset_limit_seconds / 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and a peer differ by {{ $value | humanizeDuration }}"
+          description: Beyond MAX_CLOCK_SKEW, the other nodes refuse the writes of the node that is ahead.
+          runbook_url: docs/runbook.md#gossipcarclockoff
+      - alert: GossipcarCommandsRefused
+        # A series appears at the first refusal, which `increase` doesn't see; `unless` finds new series. If a client
+        # only probes for a command and works without it, silence the alert for that command.
+        expr: |
+          sum by (namespace, job, gossipcar, protocol, command) (
+            increase(gossipcar_commands_refused_total[15m]) > 0
+              or (gossipcar_commands_refused_total unless gossipcar_commands_refused_total offset 15m)
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            refuses the {{ $labels.protocol }} command {{ $labels.command }}
+          description: Client libraries may swallow the error, so a lock or a rate limit may not work.
+          runbook_url: docs/runbook.md#gossipcarcommandsrefused
+      - alert: GossipcarAtomicCommandsFailing
+        # A few failures are normal while a pod crashes or hangs, so the alert waits for failures that go on.
+        expr: |
+          sum by (namespace, job, gossipcar, outcome) (increase(gossipcar_atomic_commands_total{outcome!="ok"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Atomic commands of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            keep failing with the outcome {{ $labels.outcome }}
+          description: Clients get errors for locks, conditional writes, collections, transactions or scripts.
+          runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing

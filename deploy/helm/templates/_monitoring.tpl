@@ -1,0 +1,46 @@
+{{/* Lets the Prometheus operator scrape the nodes of this map. */}}
+{{- define "gossipcar.podMonitor" -}}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  {{- include "gossipcar.monitoringMetadata" . | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "gossipcar.podLabels" . | nindent 6 }}
+  podTargetLabels: [gossipcar]
+  podMetricsEndpoints:
+    - port: {{ include "gossipcar.healthPort" . | empty | ternary "peers" "health" }}
+{{- end }}
+
+{{/* The alerts of deploy/alerts.yaml. They see only this map, so that several releases don't each fire for all maps. */}}
+{{- define "gossipcar.prometheusRule" -}}
+{{- $library := required "list gossipcar under `dependencies` in this chart's Chart.yaml" .Subcharts.gossipcar -}}
+{{- $alerts := $library.Files.Get "alerts.yaml" | required "the chart gossipcar lacks its alerts.yaml" | fromYaml -}}
+{{- $selector := printf "{namespace=%q, gossipcar=%q}" .Release.Namespace (include "gossipcar.serviceName" .) -}}
+{{- range $group := $alerts.groups -}}
+  {{- range $rule := $group.rules -}}
+    {{- $expression := regexReplaceAll `\b(gossipcar_\w+|process_\w+|up)\b` $rule.expr (print "${1}" $selector) -}}
+    {{- /* A metric that had a selector now has two, which become one. */ -}}
+    {{- $_ := set $rule "expr" (replace "}{" ", " $expression) -}}
+  {{- end -}}
+{{- end -}}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "gossipcar.monitoringMetadata" . | nindent 2 }}
+spec:
+  {{- toYaml $alerts | nindent 2 }}
+{{- end }}
+
+{{/* It names the namespace, so that `kubectl apply -n` refuses alerts that were rendered for another one. */}}
+{{- define "gossipcar.monitoringMetadata" -}}
+name: {{ include "gossipcar.serviceName" . }}
+namespace: {{ quote .Release.Namespace }}
+{{- with .Values.gossipcar.monitoringLabels }}
+labels:
+  {{- range $name, $value := . }}
+  {{ quote $name }}: {{ quote $value }}
+  {{- end }}
+{{- end }}
+{{- end }}

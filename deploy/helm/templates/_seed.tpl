@@ -1,0 +1,22 @@
+{{/* The ConfigMap with the file that the value `seedFile` names. Empty if it is not set. */}}
+{{- define "gossipcar.seedConfigMap" -}}
+{{- with .Values.gossipcar.seedFile -}}
+{{- $text := $.Files.Get (toString . | clean) | trimPrefix "\ufeff" -}}
+{{- if not $text -}}
+  {{- $advice := "name a file in your chart's folder, outside templates/, such as flags.json" -}}
+  {{- fail (printf "gossipcar.seedFile=%v is missing or empty: %s" . $advice) -}}
+{{- end -}}
+{{- /* A changed ConfigMap starts no rollout, so a syntax error would show only when a node fails to start. */ -}}
+{{- $parsed := printf `{"seeds": %s}` $text | fromJson -}}
+{{- if not (kindIs "map" $parsed.seeds) -}}
+  {{- $reason := $parsed.Error | default "it is no JSON object" -}}
+  {{- fail (printf `gossipcar.seedFile=%s cannot be used: %s; write JSON in UTF-8, such as {"a": "off"}` . $reason) -}}
+{{- end -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "gossipcar.serviceName" $ }}-seed
+data:
+  seed.json: {{ quote $text }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,36 @@
+{{/* The node's settings that the values `mapSize`, `cachePrefixes` and `seedFile` stand for, as JSON. */}}
+{{- define "gossipcar.derivedSettings" -}}
+{{- $env := .Values.gossipcar.env | default dict -}}
+{{- $conflict := "gossipcar.%s and gossipcar.env.%s are both set: remove one" -}}
+{{- $settings := dict -}}
+{{- with include "gossipcar.mapBytes" . -}}
+  {{- /* 67108864 is the default in values.yaml. */ -}}
+  {{- if and $env.MAX_STORE_BYTES (ne (toJson $env.MAX_STORE_BYTES) "67108864") -}}
+    {{- fail (printf $conflict "mapSize" "MAX_STORE_BYTES") -}}
+  {{- end -}}
+  {{- $_ := set $settings "MAX_STORE_BYTES" . -}}
+{{- end -}}
+{{- with .Values.gossipcar.cachePrefixes -}}
+  {{- if $env.CACHE_PREFIXES }}{{ fail (printf $conflict "cachePrefixes" "CACHE_PREFIXES") }}{{ end -}}
+  {{- $_ := set $settings "CACHE_PREFIXES" (include "gossipcar.joinPrefixes" .) -}}
+{{- end -}}
+{{- if .Values.gossipcar.seedFile -}}
+  {{- if $env.SEED_FILE }}{{ fail (printf $conflict "seedFile" "SEED_FILE") }}{{ end -}}
+  {{- $_ := set $settings "SEED_FILE" "/run/gossipcar-seed/seed.json" -}}
+{{- end -}}
+{{- toJson $settings -}}
+{{- end }}
+
+{{/* A list of prefixes, or one string, as the value of CACHE_PREFIXES. */}}
+{{- define "gossipcar.joinPrefixes" -}}
+{{- $prefixes := list -}}
+{{- range $prefix := kindIs "slice" . | ternary . (list .) -}}
+  {{- /* YAML reads `- db1:` as a mapping, and has then changed a key such as `on` or `01`. So don't guess. */ -}}
+  {{- if not (kindIs "string" $prefix) -}}
+    {{- $advice := `put each prefix in quotes, as in ["db1:", "cache/"]` -}}
+    {{- fail (printf "gossipcar.cachePrefixes has %s, which is no string: %s" (toJson $prefix) $advice) -}}
+  {{- end -}}
+  {{- $prefixes = append $prefixes $prefix -}}
+{{- end -}}
+{{- join "," $prefixes -}}
+{{- end }}

@@ -1,0 +1,190 @@
+"""The Helm chart's values for size, cache, seed file and monitoring, and what older charts get without them."""
+
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from tests.integration.metrics.promtool import promtool
+from tests.packaging.manifests.documented import (
+    HELM_FLAGS,
+    HELM_LABELS,
+    HELM_MONITORING,
+    HELM_PAGE,
+    HELM_SEED,
+    HELM_TEMPLATE,
+    HELM_VALUES,
+    write_chart,
+)
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse
+from tests.support.nodes import ROOT
+from tests.support.releases import write_release
+
+
+def write_site(folder, all_values, template=HELM_TEMPLATE):
+    """Writes a chart with a subchart for each of these values, so that Helm starts only once. Returns its arguments."""
+    for number in range(len(all_values)):
+        write_chart(folder / "charts" / f"c{number:02}", template, "", f"c{number:02}")
+    # In a subchart's own values.yaml, Helm would ignore `null`.
+    lines = [f"c{number:02}: {{gossipcar: {{{values}}}}}\n" for number, values in enumerate(all_values)]
+    (folder / "own.yaml").write_text("".join(lines))
+    (folder / "Chart.yaml").write_text("apiVersion: v2\nname: site\nversion: 1.0.0\n")
+    return str(folder), f"--values={folder}/own.yaml"
+
+
+def render_each(folder, all_values):
+    documents = parse(helm("template", "live", *write_site(folder, all_values)))
+    services, deployments = ([d for d in documents if d["kind"] == kind] for kind in ("Service", "Deployment"))
+    return {values: Manifest(objects) for values, *objects in zip(all_values, services, deployments, strict=True)}
+
+
+def memory(manifest):
+    return tuple(manifest.node["resources"][kind].get("memory") for kind in ("requests", "limits"))
+
+
+def test_values_and_includes_of_release_0_10_render_the_same_text(tmp_path):
+    write_release("0.10.0", tmp_path, "deploy/helm")
+    released = tmp_path / "deploy" / "helm"
+    names = re.findall(r'define "gossipcar\.(\w+)"', "".join(file.read_text() for file in released.glob("templates/*")))
+    arguments = dict.fromkeys(names, ".") | {"portNumber": "80", "container": '(dict "root" . "env" dict)'}
+    assert len(arguments) == 14
+    template = "".join(f'{name}: {{{{ include "gossipcar.{name}" {a} | quote }}}}\n' for name, a in arguments.items())
+    all_values = [
+        "",
+        "serviceName: a, secretName: '', tlsSecretName: tls, securityContext: {runAsUser: 1}",
+        "secretName: '', env: null, resources: null",
+        "env: {MAX_STORE_BYTES: 256Mi, CACHE_PREFIXES: 'db1:,c/', SEED_FILE: /a, WAIT_FOR_SUCCESSOR: on}",
+        "env: {MAX_STORE_BYTES: null, PEER_PORT: 4000}, resources: {}",
+        "resources: {limits: null}",
+        "resources: {limits: {memory: null, cpu: 1}, requests: {memory: 1000000000}}",
+        "resources: {limits: {memory: 128Mi}}",
+    ]
+    site = write_site(tmp_path / "site", all_values, template)
+    today = helm("template", *site)
+    for library in [*tmp_path.glob("site/charts/*/charts/gossipcar")]:
+        shutil.rmtree(library)
+        shutil.copytree(released, library)
+    assert today == helm("template", *site)
+
+
+def test_map_size_sets_the_limit_of_the_map_and_the_memory(tmp_path):
+    expected = {
+        "mapSize: 64Mi": ("67108864", "192Mi", "448Mi"),
+        "mapSize: 256Mi": ("268435456", "768Mi", "1600Mi"),
+        "mapSize: ' 256 MiB'": ("268435456", "768Mi", "1600Mi"),
+        "mapSize: 268435456": ("268435456", "768Mi", "1600Mi"),
+        "mapSize: 1.5Gi": ("1610612736", "4608Mi", "9280Mi"),
+        "mapSize: 100MB": ("100000000", "287Mi", "637Mi"),
+        "mapSize: 1G, env: null": ("1000000000", "2862Mi", "5787Mi"),
+        "mapSize: 16Mi": ("16777216", "86Mi", "160Mi"),
+        "mapSize: null": ("67108864", "192Mi", "448Mi"),
+    }
+    rendered = render_each(tmp_path, expected)
+    assert {values: (each.environ["MAX_STORE_BYTES"], *memory(each)) for values, each in rendered.items()} == expected
+
+
+def test_explicit_resources_win_over_map_size(tmp_path):
+    rows = re.findall(r"^\| `(\w+)` \| `(.*)` \| (\w+) \| (\w+) \|$", HELM_PAGE, re.MULTILINE)
+    assert len(rows) == 3
+    rows += [
+        ("128Mi", "{requests: {memory: 192Mi}, limits: {memory: 448Mi}}", "192Mi", "448Mi"),
+        ("128Mi", "{requests: {cpu: 1}, limits: {cpu: 1}}", "384Mi", "832Mi"),
+        ("128Mi", "{limits: {memory: 300M}}", "300M", "300M"),
+        ("128Mi", "{limits: {memory: null}}", "384Mi", None),
+    ]
+    expected = {f"mapSize: {size}, resources: {own}": (request, limit) for size, own, request, limit in rows}
+    assert {values: memory(each) for values, each in render_each(tmp_path, expected).items()} == expected
+
+
+def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
+    rendered = render_each(tmp_path, ["cachePrefixes: ['db1:', c/]", "cachePrefixes: 'db1:,c/'", "cachePrefixes: []"])
+    assert [each.environ.get("CACHE_PREFIXES") for each in rendered.values()] == ["db1:,c/", "db1:,c/", None]
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("mapSize: 2048", "mapSize=2048 is not allowed: give a size from 1M to 1024Gi, such as 128Mi"),
+        ("mapSize: 128mb", "mapSize=128mb is not allowed"),
+        ("mapSize: 0", "mapSize=0 is not allowed"),
+        ("mapSize: 1Gi, env: {MAX_STORE_BYTES: 64Mi}", "mapSize and gossipcar.env.MAX_STORE_BYTES are both set"),
+        ("cachePrefixes: [db1: ]", 'has {"db1":null}, which is no string: put each prefix in quotes'),
+        ("cachePrefixes: [a], env: {CACHE_PREFIXES: b}", "gossipcar.env.CACHE_PREFIXES are both set"),
+        ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),
+        ("seedFile: flags.json", "seedFile=flags.json cannot be used: invalid character '}'"),
+        ("seedFile: flags.json, env: {SEED_FILE: /a}", "gossipcar.env.SEED_FILE are both set"),
+    ],
+)
+def test_mistake_in_the_values_is_named(tmp_path, values, message):
+    (tmp_path / "flags.json").write_text('{"a": 1,}')
+    with pytest.raises(AssertionError, match=re.escape(message)):
+        helm("template", write_chart(tmp_path, values=f"gossipcar: {{{values}}}"))
+
+
+@pytest.mark.parametrize("text", [HELM_FLAGS, '\ufeff {\r\n\t"Error": 1.10, "é😀": "{{ a }}\\n"}'])
+def test_seed_file_is_mounted_as_written(tmp_path, text):
+    (tmp_path / "flags.json").write_bytes(text.encode())
+    chart = write_chart(tmp_path, values=HELM_VALUES + HELM_SEED)
+    manifest = Manifest(parse(helm("template", "live", chart, "--set=gossipcar.secretName=")))
+    assert manifest.schema_errors(VERSIONS[:1]) == []
+    config_map = only("ConfigMap", manifest.documents)
+    (mount,) = manifest.node["volumeMounts"]
+    assert manifest.pod["volumes"] == [{"name": mount["name"], "configMap": config_map["metadata"]}]
+    files = {f"{mount['mountPath']}/{name}": content for name, content in config_map["data"].items()}
+    assert files == {manifest.environ["SEED_FILE"]: text.removeprefix("\ufeff")}
+
+
+def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
+    (tmp_path / "flags.json").write_text(HELM_FLAGS)
+    values = "gossipcar: {seedFile: ./flags.json, secretName: '', volumeMounts: [{name: token, mountPath: /token}]}"
+    chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", "gossipcar.hookSidecar"), values)
+    manifest = Manifest(parse(helm("template", chart)))
+    assert manifest.node["volumeMounts"] == [{"name": "token", "mountPath": "/token"}]
+    assert "SEED_FILE" not in manifest.environ
+
+
+@pytest.fixture(scope="module")
+def monitored(tmp_path_factory):
+    """The page's chart with monitoring, whose library is packaged, as by `helm dependency update`."""
+    folder = tmp_path_factory.mktemp("monitored")
+    chart = write_chart(folder, values=HELM_VALUES + HELM_LABELS)
+    (folder / "templates" / "monitoring.yaml").write_text(HELM_MONITORING)
+    helm("package", f"{chart}/charts/gossipcar", f"--destination={chart}/charts")
+    shutil.rmtree(folder / "charts" / "gossipcar")
+    return chart
+
+
+@pytest.mark.parametrize(("secret", "port"), [("", 46747), ("tls", 46748)])
+def test_pod_monitor_scrapes_this_map_at_its_port(monitored, secret, port):
+    documents = parse(helm("template", "live", monitored, "-n", "prod", f"--set=gossipcar.tlsSecretName={secret}"))
+    monitor = only("PodMonitor", documents)
+    metadata = {"name": "live-shop-peers", "namespace": "prod", "labels": {"release": "kube-prometheus-stack"}}
+    assert monitor["metadata"] == only("PrometheusRule", documents)["metadata"] == metadata
+    assert monitor["spec"]["selector"] == {"matchLabels": {"gossipcar": "live-shop-peers"}}
+    assert monitor["spec"]["podTargetLabels"] == ["gossipcar"]
+    assert [Manifest(documents).ports[each["port"]] for each in monitor["spec"]["podMetricsEndpoints"]] == [port]
+
+
+def test_rules_are_those_of_alerts_yaml_and_fire_only_for_this_map(monitored, tmp_path):
+    spec = only("PrometheusRule", parse(helm("template", "live", monitored, "-n", "prod")))["spec"]
+    (tmp_path / "rules.yaml").write_text(yaml.safe_dump(spec))
+    own = 'namespace="prod", gossipcar="live-shop-peers"'
+    for rule in spec["groups"][0]["rules"]:
+        rule["expr"] = rule["expr"].replace(f"{{{own}}}", "").replace(f"{own}, ", "")
+    assert spec == yaml.safe_load((ROOT / "deploy" / "alerts.yaml").read_text())
+
+    series = [
+        {"series": f'{name}{{instance="a:46747", {labels}}}', "values": values}
+        for labels in (own, own.replace("prod", "test"), own.replace("shop", "blog"))
+        for name, values in (("up", "0x5"), ("gossipcar_last_exchange_age_seconds", "90x5"))
+    ]
+    firing = {
+        "expr": 'count by (namespace, gossipcar) (ALERTS{alertstate="firing"})',
+        "eval_time": "5m",
+        "exp_samples": [{"labels": f"{{{own}}}", "value": 2}],
+    }
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": [test]}))
+    subprocess.run([promtool(), "test", "rules", tmp_path / "test.yaml"], check=True)
