@@ -2,6 +2,7 @@
 # these paths links in your notifications, put the web address of your clone of the repository before `docs/`.
 #
 # The labels `namespace`, `job` and `gossipcar` together identify a map; docs/monitoring.md shows how to set them.
+# A range such as [10m] outlasts a deleted pod, so `and on (job, instance, pod) up` ends an alert with its pod.
 groups:
   - name: gossipcar
     rules:
@@ -38,9 +39,11 @@ groups:
         # During writes, healthy nodes may always differ a little. But each sync then exchanges all differences, which
         # counts as `complete`. If a value is too large for a peer, the alert names the nodes that have the value.
         expr: |
-          sum without (result) (increase(gossipcar_exchanges_begun_total{result=~"agreed|complete"}[10m])) == 0
-            and sum without (result) (increase(gossipcar_exchanges_begun_total{result="partial"}[10m])) > 0
-            or sum without (kind) (increase(gossipcar_faults_total{kind="entry withheld"}[10m])) > 0
+          (
+            sum without (result) (increase(gossipcar_exchanges_begun_total{result=~"agreed|complete"}[10m])) == 0
+              and sum without (result) (increase(gossipcar_exchanges_begun_total{result="partial"}[10m])) > 0
+              or sum without (kind) (increase(gossipcar_faults_total{kind="entry withheld"}[10m])) > 0
+          ) and on (job, instance, pod) up
         for: 5m
         labels:
           severity: warning
@@ -74,7 +77,7 @@ groups:
                 increase(gossipcar_faults_total{kind="exchange failed"}[2m])
                   and ignoring (kind) gossipcar_last_exchange_age_seconds > 30
               )
-          ) > 10
+          ) > 10 and on (job, instance, pod) up
             or up{instance=~".+:4674[78]"} == 0
             or up == 0 and on (job, instance) last_over_time(gossipcar_build_info[1d])
         for: 3m
@@ -96,7 +99,7 @@ groups:
           runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
       - alert: GossipcarWaitingForMap
         # A copy that advances counts, too, because the startup probe ends it after nine minutes. The last value
-        # bridges the restart that follows, and `up` ends the alert with the pod.
+        # bridges the restart that follows.
         expr: last_over_time(gossipcar_bootstrapping[10m]) == 1 and on (job, instance, pod) up
         for: 5m
         labels:

@@ -128,6 +128,11 @@ tests:
       - {series: 'gossipcar_exchanges_begun_total{instance="withholds", result="partial"}', values: 0+30x40}
       - {series: 'gossipcar_faults_total{instance="withholds", kind="entry withheld"}', values: 0+30x40}
       - {series: 'gossipcar_faults_total{instance="well", kind="peer not reachable"}', values: 0+30x40}
+      - {series: 'up{instance="stuck"}', values: 1x40}
+      - {series: 'up{instance="well"}', values: 1x40}
+      - {series: 'up{instance="busy"}', values: 1x40}
+      - {series: 'up{instance="alone"}', values: 1x40}
+      - {series: 'up{instance="withholds"}', values: 1x40}
     alert_rule_test:
       - {alertname: GossipcarNotAgreeing, eval_time: 4m, exp_alerts: []}
       - alertname: GossipcarNotAgreeing
@@ -143,6 +148,22 @@ tests:
               summary: withholds does not get in sync with its peers
               description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
               runbook_url: docs/runbook.md#gossipcarnotagreeing
+  - name: a pod that is deleted after a short stall, and a stuck one that misses a scrape
+    interval: 15s
+    input_series:
+      - {series: 'gossipcar_exchanges_begun_total{instance="deleted", result="agreed"}', values: 0x10 stale}
+      - {series: 'gossipcar_exchanges_begun_total{instance="deleted", result="partial"}', values: 0+15x10 stale}
+      - {series: 'gossipcar_faults_total{instance="deleted", kind="entry withheld"}', values: 0+15x10 stale}
+      - {series: 'gossipcar_faults_total{instance="deleted", kind="peer not reachable"}', values: 0+15x10 stale}
+      - {series: 'up{instance="deleted"}', values: 1x10 stale}
+      - {series: 'gossipcar_faults_total{instance="stuck", kind="entry withheld"}', values: 0+1x15 stale 17+1x20}
+      - {series: 'up{instance="stuck"}', values: 1x15 0 1x20}
+    alert_rule_test:
+      - {alertname: GossipcarPeerPortClosed, eval_time: 4m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="GossipcarNotAgreeing", instance="stuck"}', value: 1}]
   - name: a node that has met nobody, one that has lost everybody, one that was just started, and one that is well
     interval: 1m
     input_series:
@@ -220,6 +241,12 @@ tests:
       - {series: 'up{job="pods", instance="10.0.0.2:46747"}', values: _x10 0x20}
       - {series: 'up{job="pods", instance="10.0.0.3:46747"}', values: 0 1x30}
       - {series: 'up{job="pods", instance="10.0.0.4:9100"}', values: 0x30}
+      - {series: 'up{instance="blocked"}', values: 1x30}
+      - {series: 'up{instance="denied"}', values: 1x30}
+      - {series: 'up{instance="meshed"}', values: 1x30}
+      - {series: 'up{instance="throttled"}', values: 1x30}
+      - {series: 'up{instance="hung once"}', values: 1x30}
+      - {series: 'up{instance="crash"}', values: 1x30}
     alert_rule_test:
       - {alertname: GossipcarPeerPortClosed, eval_time: 12m, exp_alerts: []}
       - alertname: GossipcarPeerPortClosed

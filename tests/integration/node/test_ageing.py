@@ -36,6 +36,7 @@ class History:
 
     def scrape(self, hour: int, pods: list[Pod]) -> None:
         for pod in pods:
+            self._values[f'up{{job="shop",instance="{pod.name}"}}'][hour] = 1.0
             for name, labels, value in re.findall(r"^(\w+)(?:{(.*)})? (\S+)$", scrape(pod.node).text, re.MULTILINE):
                 if name in self._used:
                     self._values[f'{name}{{job="shop",instance="{pod.name}",{labels}}}'][hour] = float(value)
