@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 import yaml
 
 from tests.integration.metrics.promtool import promtool
-from tests.integration.metrics.scraping import Scrape
-from tests.support.nodes import ROOT
+from tests.integration.metrics.scraping import Scrape, scrape
+from tests.support.nodes import ROOT, RunningNode
 
 ALERTS = ROOT / "deploy" / "alerts.yaml"
 DASHBOARD = json.loads((ROOT / "deploy" / "grafana.json").read_text())
@@ -57,6 +58,25 @@ def test_promtool_accepts_the_expressions_of_the_dashboard(tmp_path: Path) -> No
     path = tmp_path / "dashboard.yaml"
     path.write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": recording}]}))
     assert f"SUCCESS: {len(TARGETS)} rules found" in run("check", "rules", path)
+
+
+def test_error_panel_counts_a_failed_command_but_not_the_handshake_of_redis_py(tmp_path: Path) -> None:
+    with RunningNode("--redis-port=0") as node, redis.Redis("127.0.0.1", node.redis_port) as client:
+        client.set("a", "text")
+        with pytest.raises(redis.ResponseError):
+            client.incr("a")
+        client.ping()  # the node has counted a command before it answers the next one
+        counts = re.findall(r"^(gossipcar_redis_commands_total\S+) (\d+)$", scrape(node).text, re.MULTILINE)
+    (query,) = [target["expr"] for target in TARGETS if target["legendFormat"] == "Redis {{status}}"]
+    errors = {
+        "expr": re.sub(r"\$\w+", "", query.replace("$__rate_interval", "4s")),
+        "eval_time": "8s",
+        "exp_samples": [{"labels": '{status="400"}', "value": 1}],
+    }
+    each_second = [{"series": name, "values": f"0+{count}x8"} for name, count in counts]
+    test = {"interval": "1s", "input_series": each_second, "promql_expr_test": [errors]}
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump({"evaluation_interval": "1s", "tests": [test]}))
+    assert "SUCCESS" in run("test", "rules", tmp_path / "test.yaml")
 
 
 def test_dashboard_works_with_any_prometheus_data_source() -> None:
