@@ -67,6 +67,7 @@ spec:
             - {name: PEER_ADMISSION, value: discovered} # only the Service's pods; a secret is safer (docs/security.md)
             - {name: BOOTSTRAP_POLICY, value: strict} # if the map can't be copied, the rollout stalls and keeps it
             - {name: REDIS_PORT, value: "6379"}
+            # - {name: CACHE_PREFIXES, value: "db1:,cache/"} # if a cache shares the map; keep the quotes
           ports: [{name: peers, containerPort: 46747}] # also for probes and metrics
           startupProbe: # the application starts when the node has the map
             httpGet: {path: /readyz, port: peers}

@@ -27,7 +27,7 @@ def commands(page: str, word: str) -> list[str]:
     return block.splitlines()
 
 
-BLOCK, BLOCK_OBJECTS = _blocks("yaml", INSTALL_PAGE)
+BLOCK, BLOCK_OBJECTS, BLOCK_SEED = _blocks("yaml", INSTALL_PAGE)
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
 KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
 HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS, HELM_SEED = _blocks("yaml", HELM_PAGE)

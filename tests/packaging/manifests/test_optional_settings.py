@@ -1,0 +1,57 @@
+"""The lines that the installs show for CACHE_PREFIXES and SEED_FILE reach the node as they are meant."""
+
+import re
+
+import pytest
+
+from gossip.config.settings import load_settings
+from tests.packaging.docs.kubernetes_api import merge
+from tests.packaging.manifests.documented import (
+    BLOCK,
+    BLOCK_OBJECTS,
+    BLOCK_SEED,
+    HELM_VALUES,
+    INSTALL_PAGE,
+    KUSTOMIZATION,
+    commands,
+    paste_block,
+    render_example,
+    write_chart,
+)
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, parse
+from tests.packaging.manifests.workloads import workload
+from tests.support.nodes import ROOT
+
+INSTALLS = {
+    "block": (f"kind: Deployment\nspec:\n{BLOCK}{BLOCK_OBJECTS}", lambda text, _: environ_of(text)),
+    "example": ((ROOT / "k8s-deploy.yaml").read_text(), lambda text, _: environ_of(text)),
+    "Kustomize": (KUSTOMIZATION, lambda text, folder: render_example(folder, text).environ),
+    "Helm": (HELM_VALUES, lambda text, folder: environ_of(helm("template", write_chart(folder, values=text)))),
+    "Compose": ((ROOT / "compose.yaml").read_text(), lambda text, _: parse(text)[0]["services"]["node"]["environment"]),
+}
+"""The text of each install, and a function that returns the node's environment for that text, in an empty folder."""
+
+
+def environ_of(text):
+    manifest = Manifest(parse(text))
+    manifest.pod.setdefault("containers", [])  # the block has no application
+    return manifest.environ
+
+
+@pytest.mark.parametrize(("text", "render"), INSTALLS.values(), ids=INSTALLS)
+def test_node_gets_both_cache_prefixes_once_their_line_is_uncommented(text, render, tmp_path_factory):
+    assert "CACHE_PREFIXES" not in render(text, tmp_path_factory.mktemp("default"))
+    uncommented = re.sub(r"# (?=- {name: CACHE_PREFIXES|CACHE_PREFIXES:|cachePrefixes:)", "", text)
+    value = render(uncommented, tmp_path_factory.mktemp("cache"))["CACHE_PREFIXES"]
+    assert load_settings({}, {"CACHE_PREFIXES": value}).cache_prefixes == ("cache/", "db1:")
+
+
+def test_block_mounts_the_seed_file_where_the_node_reads_it():
+    documents = paste_block(workload())
+    documents[0]["spec"] = merge(documents[0]["spec"], *parse(BLOCK_SEED))
+    manifest = Manifest(documents)
+    assert manifest.schema_errors(VERSIONS[:1]) == []
+    assert commands(INSTALL_PAGE, "configmap") == ["kubectl create configmap shop-flags --from-file=flags.json"]
+    (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": "shop-flags"}]
+    (folder,) = [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume]
+    assert manifest.environ["SEED_FILE"] == f"{folder}/flags.json"
