@@ -13,7 +13,7 @@ spec:
     - port: {{ include "gossipcar.healthPort" . | empty | ternary "peers" "health" }}
 {{- end }}
 
-{{/* The alerts of deploy/alerts.yaml. They see only this map, so that several releases don't each fire for all maps. */}}
+{{/* The alerts of deploy/alerts.yaml. They see only this map, or each release would fire for all maps. */}}
 {{- define "gossipcar.prometheusRule" -}}
 {{- $library := required "list gossipcar under `dependencies` in this chart's Chart.yaml" .Subcharts.gossipcar -}}
 {{- $alerts := $library.Files.Get "alerts.yaml" | required "the chart gossipcar lacks its alerts.yaml" | fromYaml -}}

@@ -24,7 +24,7 @@ from tests.support.releases import write_release
 
 
 def write_site(folder, all_values, template=HELM_TEMPLATE):
-    """Writes a chart with a subchart for each of these values, so that Helm starts only once. Returns its arguments."""
+    """Writes a chart with a subchart for each of these values, so that Helm starts once. Returns its arguments."""
     for number in range(len(all_values)):
         write_chart(folder / "charts" / f"c{number:02}", template, "", f"c{number:02}")
     # In a subchart's own values.yaml, Helm would ignore `null`.
