@@ -143,6 +143,7 @@ groups:
           sum without (result) (rate(gossipcar_cache_reads_total{result="hit"}[30m]))
             / sum without (result) (rate(gossipcar_cache_reads_total[30m])) < 0.5
             and rate(gossipcar_cache_evictions_total[30m]) > 0
+            and on (job, instance, pod) up
         for: 1h
         labels:
           severity: warning

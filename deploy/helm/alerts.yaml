@@ -130,11 +130,22 @@ groups:
           summary: "{{ $labels.instance }} has reached {{ $value | humanizePercentage }} of its limit"
           description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
           runbook_url: docs/runbook.md#gossipcarstorenearlyfull
+      - alert: GossipcarWritesRefused
+        expr: sum by (namespace, job, gossipcar) (increase(gossipcar_writes_refused_total[15m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The map of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.gossipcar $labels.job }}
+            is full, and refuses writes
+          description: Values that can't be evicted leave no room, so log-ins, locks and rate limits fail.
+          runbook_url: docs/runbook.md#gossipcarwritesrefused
       - alert: GossipcarCacheTooSmall
         expr: |
           sum without (result) (rate(gossipcar_cache_reads_total{result="hit"}[30m]))
             / sum without (result) (rate(gossipcar_cache_reads_total[30m])) < 0.5
             and rate(gossipcar_cache_evictions_total[30m]) > 0
+            and on (job, instance, pod) up
         for: 1h
         labels:
           severity: warning
@@ -145,11 +156,15 @@ groups:
       - alert: GossipcarSessionsAtRisk
         # A full map evicts, and no error tells the clients. So this warns from 80 percent if eviction is about to
         # begin, or if values that can't be evicted hold over a quarter of the map. A full cache alone is healthy.
-        # CACHE_PREFIXES protects sessions, except those of memcached clients.
+        # CACHE_PREFIXES protects sessions, except those of memcached clients, and older ones until they are converted.
         expr: |
           max by (namespace, job, gossipcar) (
             gossipcar_store_fill_ratio and gossipcar_cache_entries > 0
-            unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
+            unless (
+              gossipcar_cache_prefixes > 0
+                unless gossipcar_cache_unprotected_entries > 0
+                unless gossipcar_memcached_command_duration_seconds_count > 0
+            )
           ) > 0.8
           and (
             sum by (namespace, job, gossipcar) (increase(gossipcar_cache_evictions_total[1d])) == 0
@@ -176,7 +191,11 @@ groups:
         # caches, remove this alert.
         expr: |
           gossipcar_cache_evicted_idle_seconds < 7200 and increase(gossipcar_cache_evictions_total[1h]) > 0
-          unless (gossipcar_cache_prefixes > 0 unless gossipcar_memcached_command_duration_seconds_count > 0)
+          unless (
+            gossipcar_cache_prefixes > 0
+              unless gossipcar_cache_unprotected_entries > 0
+              unless gossipcar_memcached_command_duration_seconds_count > 0
+          )
         for: 5m
         labels:
           severity: warning

@@ -354,6 +354,9 @@ tests:
       - {series: 'gossipcar_cache_reads_total{instance="new", result="hit"}', values: 0x30}
       - {series: 'gossipcar_cache_reads_total{instance="new", result="miss"}', values: 0+100x30}
       - {series: 'gossipcar_cache_evictions_total{instance="new"}', values: 0x30}
+      - {series: 'up{instance="small"}', values: 1x30}
+      - {series: 'up{instance="well"}', values: 1x30}
+      - {series: 'up{instance="new"}', values: 1x30}
     alert_rule_test:
       - {alertname: GossipcarCacheTooSmall, eval_time: 50m, exp_alerts: []}
       - alertname: GossipcarCacheTooSmall
@@ -569,3 +572,17 @@ tests:
               summary: Atomic commands of shop keep failing with the outcome busy
               description: Clients get errors for locks, conditional writes, collections, transactions or scripts.
               runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing
+  - name: a map that refuses a write, and one that has refused writes long ago
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_writes_refused_total{job="full", instance="a", protocol="redis"}', values: 0x19 1x20}
+      - {series: 'gossipcar_writes_refused_total{job="mended", instance="a", protocol="redis"}', values: 0 9x39}
+    alert_rule_test:
+      - alertname: GossipcarWritesRefused
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: full}
+            exp_annotations:
+              summary: The map of full is full, and refuses writes
+              description: Values that can't be evicted leave no room, so log-ins, locks and rate limits fail.
+              runbook_url: docs/runbook.md#gossipcarwritesrefused
