@@ -4,13 +4,14 @@
 drive them to completion without an event loop.
 """
 
+import inspect
 import socket
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping  # noqa: F401
 from contextlib import ExitStack, suppress
-from functools import partial, update_wrapper, wraps
+from functools import partial, update_wrapper
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from .background import Callback, EventStream, MirroredKeys
@@ -21,7 +22,7 @@ from .keeper import Keeper
 from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
-from .results import Event, Message, parse_message
+from .results import Entry, Event, Imported, ManyWritten, Message, RateLimit, Written, parse_message  # noqa: F401
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -30,16 +31,33 @@ _CLOSE_SECONDS = 1.0
 """The longest wait for a mirror's thread. Its callback may need a lock that the caller of `close` holds."""
 
 
+def _described_as(operation: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
+    """Returns a decorator that gives a blocking method the name, docstring and signature of a coroutine method.
+
+    Unlike `functools.wraps`, it leaves no `__wrapped__`. From Python 3.13 on, `Mock(spec=Client)` follows that
+    attribute, and would return coroutines. So `get_type_hints` looks the annotations up in this module, which imports
+    their names for that.
+    """
+
+    def describe(method: Callable[P, T]) -> Callable[P, T]:
+        update_wrapper(method, operation)
+        del vars(method)["__wrapped__"]
+        vars(method)["__signature__"] = inspect.signature(operation)
+        return method
+
+    return describe
+
+
 def _method(
     operation: Callable[Concatenate[Operations, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate["Client", P], T]:
     """Wraps a coroutine method of `Operations` as a blocking method of `Client`."""
 
+    @_described_as(operation)
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run(operation(client._operations, *args, **kwargs))
 
-    # Copy the async method's name and docstring to its blocking wrapper, so that `help(Client)` shows them.
-    return update_wrapper(method, operation)
+    return method
 
 
 def _iterator(
@@ -133,7 +151,7 @@ class Client(Closing):
     keys = _iterator(Operations.keys)
     entries = _iterator(Operations.entries)
 
-    @wraps(ComputingOperations.get_or_compute)
+    @_described_as(ComputingOperations.get_or_compute)
     def get_or_compute(self, key: str, compute: Compute, *, ttl: float, patience: float = 30.0) -> bytes:
         refuse_coroutine_function(compute)
         return run(self._operations.get_or_compute(key, compute, ttl=ttl, patience=patience))
