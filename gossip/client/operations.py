@@ -82,8 +82,10 @@ class Operations:
         """Returns the value of a key, or None if the key is absent."""
         return _value_in(await self._connections.send(HttpRequest("GET", key_path(key))))
 
-    async def get_many(self, keys: Iterable[str]) -> dict[str, bytes]:
+    async def get_many(self, keys: str | Iterable[str]) -> dict[str, bytes]:
         """Returns the values of `keys` as a dict, leaving out absent keys. The values may total up to 16 MiB."""
+        if isinstance(keys, str | bytes):
+            keys = [keys] if keys else []
         entries = await self._entries(keys)
         return {key: entry.value for key, entry in entries.items()}
 
@@ -432,7 +434,7 @@ class Operations:
 def target(path: str, **parameters: object) -> str:
     """Returns `path` with a query string of the `parameters` that are not None.
 
-    An iterable value repeats its parameter.
+    An iterable value, other than text or bytes, repeats its parameter.
     """
     query = urlencode({name: _to_query(value) for name, value in _without_none(parameters).items()}, doseq=True)
     return f"{path}?{query}" if query else path
@@ -450,7 +452,7 @@ def _to_query(value: object) -> object:
     if isinstance(value, float):
         # Format floats in fixed-point notation, because nodes reject exponents such as 1e-05.
         return f"{value:.6f}"
-    return [*value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+    return [*value] if isinstance(value, Iterable) and not isinstance(value, str | bytes) else value
 
 
 def _value_in(response: HttpResponse) -> bytes | None:

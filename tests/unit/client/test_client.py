@@ -35,6 +35,28 @@ def test_get_many_returns_the_keys_with_values() -> None:
         assert node.headers[0]["accept"] == "application/json"
 
 
+def test_get_many_takes_a_string_as_one_key() -> None:
+    with scripted_node([ABSENT] * 2) as node, Client(node.url) as client:
+        client.get_many("colour")
+        client.get_many(iter("ab"))
+        assert client.get_many("") == {}
+        assert node.lines == ["GET /map?k=colour", "GET /map?k=a&k=b"]
+        with pytest.raises(TypeError, match=r"^a key is text, not bytes$"):
+            client.get_many(b"colour")
+
+
+@pytest.mark.parametrize("names", ["ab", b"ab", ["ab"], [b"ab"]])
+def test_string_is_one_prefix_or_pattern(names) -> None:
+    stream = response(200, b":\n\n", "Content-Type: text/event-stream")
+    with scripted_node([stream], [stream]) as node, Client(node.url) as client:
+        client.watch("cd", b"ef", prefix=names).close()
+        client.subscribe("cd", b"ef", pattern=names).close()
+        assert node.lines == [
+            "GET /watch?k=cd&k=ef&prefix=ab",
+            "GET /subscribe?channel=cd&channel=ef&pattern=ab&format=json",
+        ]
+
+
 def test_many_keys_are_split_into_requests_that_a_node_accepts() -> None:
     keys = [f"key{number:04}" for number in range(2000)] + ["x" * 9000, "last"]
     with scripted_node([ABSENT] * 5) as node, Client(node.url) as client:
