@@ -3,6 +3,7 @@
 import asyncio
 import os
 import select
+import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -43,6 +44,12 @@ class AsyncioStream:
 
     async def receive(self, count: int, seconds: float) -> bytes:
         return await within(seconds, self._reader.read(count))
+
+    def shut_down(self) -> None:
+        if not self._transport.is_closing():
+            # Use a duplicate, because the transport isn't thread-safe, and uvloop's socket object refuses `shutdown`.
+            with suppress(OSError), self._transport.get_extra_info("socket").dup() as duplicate:
+                duplicate.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         run(self._open.aclose())

@@ -236,8 +236,7 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
         link, reading = self._link.get(), self._reading.get()
         if link:
             connection, _ = link
-            if isinstance(connection.stream, BlockingStream):
-                connection.stream.shut_down()
+            connection.stream.shut_down()
         # If another thread is reading the stream, the socket shutdown wakes that thread, which then disconnects.
         if reading.acquire(blocking=False):
             self._disconnect()
@@ -367,7 +366,6 @@ class BlockingStream:
         return self._socket.recv(count)
 
     def shut_down(self) -> None:
-        """Shuts the socket down, which wakes up any thread that is blocked reading from it."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 

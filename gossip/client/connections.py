@@ -18,7 +18,6 @@ Invariants:
 from __future__ import annotations
 
 import math
-import os
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -26,6 +25,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
+from . import redirects
 from .callbacks import call_back
 from .messages import HttpRequest, HttpResponse, not_a_node
 from .node_warnings import OnWarning, log_once, parse_warnings
@@ -88,10 +88,11 @@ class Connections:
         self.sleep = sleep
         self._semaphore = semaphore
         if url is None:
-            url = os.environ.get("GOSSIPCAR_URL") or None
+            url = redirects.chosen_url()
+        self._follows_redirects = url is None
+        if url is None:
+            url = redirects.usual_url()
         self._address = _parse_url(url) if url is not None else None
-        self._url = f"http://{_join(*self._address)}" if self._address else None
-        """The node's URL with its port, so that errors say which address was tried."""
         self.timeout = HANG_SECONDS if timeout is None else timeout
         self._live_node_timeout = PATIENCE_SECONDS if timeout is None else timeout
         self._headers = {} if token is None else {"Authorization": f"Bearer {token}"}
@@ -104,6 +105,18 @@ class Connections:
         # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
         # gave no URL, the unpickled object then searches again on the machine where it is unpickled.
         return Connections, self._arguments
+
+    @property
+    def redirect(self) -> redirects.Redirect | None:
+        """The redirect that applies to these connections now, if any."""
+        return redirects.current() if self._follows_redirects else None
+
+    @property
+    def _url(self) -> str | None:
+        """The node's URL with its port, so that errors say which address was tried."""
+        if redirect := self.redirect:
+            return redirect.url
+        return f"http://{_join(*self._address)}" if self._address else None
 
     def copy(self) -> Connections:
         """Returns connections to the same node that have queues of their own."""
@@ -178,8 +191,12 @@ class Connections:
         await call_back(self._on_warning, text)
 
     async def _open(self) -> Connection:
-        host, port = self._address or await self._find_node()
+        redirect = self.redirect
+        address = _parse_url(redirect.url) if redirect else self._address
+        host, port = address or await self._find_node()
         stream = await self._connect(host, port, self.timeout)
+        if self._follows_redirects:
+            redirects.break_at_next_change(stream, opened_under=redirect)
         return Connection(stream, _join(host, port), self.timeout)
 
     async def _find_node(self) -> tuple[str, int]:
@@ -190,7 +207,7 @@ class Connections:
         for url in DEFAULT_URLS:
             answer = await self._probe(url, self.timeout)
             if answer and answer.startswith(("upTimeSecs=", _TOKEN_WANTED)):
-                self._url, self._address = url, _parse_url(url)
+                self._address = _parse_url(url)
                 return self._address
         raise NotReachable(f"no node answers at {' or '.join(DEFAULT_URLS)}")
 

@@ -20,6 +20,7 @@ from .callbacks import log_exception
 from .connections import Connections
 from .messages import HttpRequest, HttpResponse
 from .operations import Operations, key_path, target
+from .redirects import Redirect
 from .results import GossipcarError, encode_value
 
 RENEWALS = 3
@@ -37,6 +38,8 @@ class KeptKey:
     key: str
     value: bytes
     ttl: float
+    redirect: Redirect | None
+    """The redirect of the first write. The renewals end with it, or they would write a test's key to a real node."""
     etag: str = ""
     is_lost: bool = False
     """Whether the latest renewal found no value, or another client's."""
@@ -96,7 +99,7 @@ class Keeper(ABC):
 
     async def add(self, key: str, value: bytes | str, ttl: float) -> KeptKey:
         """Writes a value, and renews it from now on. Raises the errors of `put`."""
-        kept = KeptKey(key, encode_value(value), ttl)
+        kept = KeptKey(key, encode_value(value), ttl, self._connections.redirect)
         kept.schedule()
         written = await self._operations.put(key, kept.value, ttl=ttl)
         kept.etag = written.etag
@@ -135,6 +138,7 @@ class Keeper(ABC):
         """Renews keys when they are due, until no key is left."""
         while True:
             with self._lock:
+                self._keys -= {kept for kept in self._keys.copy() if kept.redirect and kept.redirect.has_ended}
                 keys = [*self._keys]
                 next_round = self._next_round = min((kept.due for kept in keys), default=None)
             if next_round is None:

@@ -8,7 +8,7 @@ node with an empty map:
         assert my_application(node.url).colour == "blue"
 
 The fixture `gossipcar_cluster` and `running_cluster` give several nodes that share a map, like the pods of a
-Deployment.
+Deployment. Only the fixtures also redirect the clients that have no explicit URL.
 """
 
 import os
@@ -26,6 +26,7 @@ from typing import NamedTuple
 
 from .client import Client
 from .ports import free_ports
+from .redirects import redirected
 
 _PROGRAM = Path(__file__).parents[1] / "cli" / "leash.py"
 _FLAGS = (
@@ -41,6 +42,9 @@ _ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "SYSTEMROOT")
 """The only environment variables that a test node inherits: Python may need them to start. All others are dropped, so
 that the test's environment cannot change the node's settings."""
 _START_SECONDS = 30.0
+
+_private_urls: set[str] = set()
+"""The URLs of the running private nodes."""
 
 
 class _UrlAndClient(NamedTuple):
@@ -70,7 +74,11 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
     RuntimeError if the node doesn't start.
     """
     with _running_process(*flags) as urls, Client(urls["clients"]) as client:
-        yield PrivateNode(urls["clients"], client, redis_url=urls.get("redis", ""))
+        _private_urls.add(urls["clients"])
+        try:
+            yield PrivateNode(urls["clients"], client, redis_url=urls.get("redis", ""))
+        finally:
+            _private_urls.discard(urls["clients"])
 
 
 @contextmanager
@@ -147,12 +155,33 @@ else:
 
     @pytest.fixture
     def gossipcar() -> Iterator[PrivateNode]:
-        """The pytest fixture: a private node with an empty map, which runs until the end of the test."""
-        with running_node() as node:
+        """The pytest fixture: a private node with an empty map, which runs until the end of the test.
+
+        Meanwhile, GOSSIPCAR_URL names the node, and each client without an explicit URL reaches it.
+        """
+        with running_node() as node, _as_default(node):
             yield node
 
     @pytest.fixture
     def gossipcar_cluster() -> Iterator[list[PrivateNode]]:
-        """The pytest fixture for several pods: three private nodes that share an empty map until the test ends."""
-        with running_cluster() as nodes:
+        """The pytest fixture for several pods: three private nodes that share an empty map until the test ends.
+
+        Meanwhile, GOSSIPCAR_URL names the first node, and each client without an explicit URL reaches it.
+        """
+        with running_cluster() as nodes, _as_default(nodes[0]):
             yield nodes
+
+    @contextmanager
+    def _as_default(node: PrivateNode) -> Iterator[None]:
+        """Sends the clients without an explicit URL to a node, in this process and in new subprocesses."""
+        # Not the fixture `monkeypatch`, whose changes a test may undo.
+        with redirected(node.url, _private_urls), pytest.MonkeyPatch.context() as patch:
+            patch.setenv("GOSSIPCAR_URL", node.url)
+            yield
+
+    @pytest.fixture(autouse=True)
+    def _gossipcar_first(request: pytest.FixtureRequest) -> None:
+        """Starts a test's private nodes before its other fixtures, whose setup and cleanup may use a client, too."""
+        for name in ("gossipcar", "gossipcar_cluster"):  # with both, clients reach the cluster
+            if name in request.fixturenames:
+                request.getfixturevalue(name)

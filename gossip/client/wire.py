@@ -32,6 +32,9 @@ class Stream(Protocol):
     async def receive(self, count: int, seconds: float) -> bytes:
         """Returns up to `count` bytes, or empty bytes at EOF. Raises TimeoutError after `seconds`."""
 
+    def shut_down(self) -> None:
+        """Breaks the connection, which wakes its reader up. Any thread may call this, and it raises no error."""
+
     def close(self) -> None: ...
 
 

@@ -1,11 +1,16 @@
 """`gossip.client.testing`, which gives other projects a node for their tests."""
 
+import os
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 import redis
 
-from gossip.client import NotReachable
+from gossip.client import Client, NotReachable
 from gossip.client.testing import running_cluster, running_node
-from tests.support.nodes import wait_until
+from tests.support.nodes import ROOT, wait_until
 
 
 def test_private_node_is_empty_and_ends_with_the_block(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -14,6 +19,9 @@ def test_private_node_is_empty_and_ends_with_the_block(monkeypatch: pytest.Monke
         assert node.client.put("colour", "blue").created
         assert other.client.get("colour") is None
         assert node.url != other.url
+        monkeypatch.setenv("GOSSIPCAR_URL", node.url)
+        with Client(timeout=10) as client:  # only the fixtures redirect clients
+            assert client.get("colour") == b"blue"
     with pytest.raises(NotReachable):
         node.client.get("colour")
 
@@ -41,3 +49,17 @@ def test_private_node_is_the_named_tuple_of_url_and_client() -> None:
         assert (len(node), node._fields) == (2, ("url", "client"))
         assert node == (node.url, node.client)
         assert node._replace(url="other")._asdict() == {"url": "other", "client": node.client}
+
+
+def test_fixtures_keep_an_applications_tests_away_from_the_developers_node(tmp_path: Path) -> None:
+    token = tmp_path / "token"
+    token.write_text("open-sesame-0123456789")
+    tests = Path(__file__).with_name("application_tests.py")
+    command = [sys.executable, "-m", "pytest", "--noconftest", "-pno:cacheprovider", "-pgossip.client.testing", tests]
+    with running_node(f"--client-token-file={token}") as node, Client(node.url, 10, token.read_text()) as client:
+        client.put("cart/real", "tea")
+        variables = {"GOSSIPCAR_URL": node.url, "GOSSIPCAR_TOKEN_FILE": str(token)}
+        environ = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
+        done = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=False)
+        assert [*client.keys("cart/")] == ["cart/real"]
+        assert "= 4 passed" in done.stdout, done.stdout + done.stderr
