@@ -195,6 +195,7 @@ def test_every_recipe_is_tested() -> None:
     titles = [section.partition("\n")[0] for section in RECIPES]
     elsewhere = ["Feature flags", "Rate limits in Express"]  # in tests/compat/openapi and tests/compat/redis
     elsewhere += ["Run a job in one pod"]  # in test_ordinary_day.py
+    elsewhere += ["Keep a file up to date"]  # in test_file_recipe.py
     here = ["Shared configuration", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
     assert sorted(titles) == sorted(elsewhere + here)
 
