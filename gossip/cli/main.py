@@ -290,7 +290,13 @@ def _parser(with_node_settings: bool) -> _Parser:
         "the limit is reached",
     )
     limit.add_argument("key", metavar="KEY", type=_key, help="what to limit, such as a user")
-    limit.add_argument("max", metavar="MAX", type=int, help="number of requests allowed in each window")
+    limit.add_argument(
+        "max",
+        metavar="MAX",
+        type=int,
+        help="number of requests allowed in each window; 1 can refuse a client that keeps the limit, so for that, "
+        "use put --if-absent --ttl SECONDS --wait all",
+    )
     limit.add_argument("per", metavar="SECONDS", type=int, help="length of the window")
     limit.add_argument(
         "--cost",

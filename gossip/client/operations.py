@@ -276,6 +276,9 @@ class Operations:
 
         An allowed request is counted as `cost` requests. With `cost=0`, the call checks the limit without counting.
 
+        The count is an estimate, and `max=1` can refuse a caller that keeps the limit. For once per interval, use
+        `put(key, value, if_none_match=True, ttl=per, wait="all")`.
+
         >>> [bool(client.limit("user/42", max=2, per=60)) for _ in range(3)]
         [True, True, False]
         """

@@ -111,7 +111,13 @@ ADD = (ONE_KEY, Parameter("n", {**_AMOUNT, "default": 1}, "whole number to add, 
 RENEW = (ONE_KEY, TTL._replace(required=True), *ACKS)
 RATE_LIMIT = (
     Parameter("k", KEY, "what is limited, such as a user or an address", required=True),
-    Parameter("max", {**COUNT, "minimum": 1, "maximum": 10**15 - 1}, "requests allowed in each window", required=True),
+    Parameter(
+        "max",
+        {**COUNT, "minimum": 1, "maximum": 10**15 - 1},
+        "requests allowed in each window; 1 can refuse a client that keeps the limit, so for that, "
+        "use PUT with `If-None-Match: *`, `ttl` and `wait=all`",
+        required=True,
+    ),
     Parameter(
         "per", {**COUNT, "minimum": 1, "maximum": MAX_WINDOW_SECONDS}, "length of the window in seconds", required=True
     ),

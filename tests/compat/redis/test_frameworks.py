@@ -229,10 +229,12 @@ def test_channels_send_and_receive_after_a_killed_sidecar(pods: Pods) -> None:
 
 
 def test_rate_limits_in_express(pods: Pods, packages: Path) -> None:
-    """The documented store for express-rate-limit enforces one limit across both pods."""
+    """The documented store for express-rate-limit enforces one limit across both pods, for each limiter."""
     ask = """
 import express from "express";
 const app = express();
+app.use(rateLimit({ limit: 100, windowMs: 60_000, store: new GossipcarStore("all") }));
+app.get("/api", (request, response) => response.end());
 app.use(limiter);
 app.get("/", (request, response) => response.end());
 app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address().port)); });
@@ -243,9 +245,10 @@ app.listen(0, "127.0.0.1", function () { console.log(JSON.stringify(this.address
             limited = Application("js", node, "Rate limits in Express", ask, packages)
             stack.enter_context(limited)
             urls.append(f"http://127.0.0.1:{limited.read()}")
+        assert [requests.get(f"{urls[0]}/api", timeout=10).status_code for _ in range(5)] == [200] * 5
         assert [requests.get(url, timeout=10).status_code for url in (urls * 3)[:5]] == [200] * 5
         # A request that costs the whole limit is refused, so it counts nothing, and only tells what is left.
-        probes = [f"{node.url}/limit?k=127.0.0.1&max=5&per=60&cost=5" for node in pods.nodes]
+        probes = [f"{node.url}/limit?k=login/127.0.0.1&max=5&per=60&cost=5" for node in pods.nodes]
         wait_until(lambda: all("a=0;" in requests.post(url, timeout=10).headers["RateLimit"] for url in probes))
         assert [requests.get(url, timeout=10).status_code for url in urls] == [429, 429]
         assert pods.during_crash(lambda: requests.get(urls[0], timeout=10).status_code) == [500]
