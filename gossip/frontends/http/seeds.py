@@ -37,6 +37,8 @@ _FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
 """Finds the first line that is neither blank nor a comment of YAML."""
 _YAML_LINE = re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)")
 
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
+
 
 class _Decimal(float):
     """A number that remembers its spelling, so that the version 3.10 is not stored as 3.1."""
@@ -112,11 +114,23 @@ def _as_entry(key: str, value: object) -> dict[str, Any]:
     if isinstance(value, str):
         return {"value": value}
     try:
-        text = json.dumps(value, ensure_ascii=False, allow_nan=False)
+        return {"value": _to_json(value)}
     except ValueError:
         problem = f"the value of {key[:100]!r} has a number that is not finite"
         raise HttpError(422, f"{problem}; put the number in quotes") from None
-    return {"value": value.text if isinstance(value, _Decimal) else text}
+
+
+def _to_json(value: object) -> str:
+    """Returns the JSON of a flat value, with its decimals as written. Raises ValueError for one that is not finite.
+
+    The spacing is that of `json.dumps`, so that neither a reformatted file nor a node of 0.10 has other seeds.
+    """
+    if isinstance(value, list):
+        return "[" + ", ".join(map(_to_json, value)) + "]"
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{_to_json(name)}: {_to_json(member)}" for name, member in value.items()) + "}"
+    text = _ENCODER.encode(value)
+    return value.text if isinstance(value, _Decimal) else text
 
 
 def _without_expired(seeds: dict[bytes, Item]) -> dict[bytes, Item]:
