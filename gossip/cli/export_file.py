@@ -10,12 +10,13 @@ Invariants:
 
 import io
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain, repeat
 from typing import Any, NamedTuple
 
 from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
-from gossip.cli.other_files import describe
+from gossip.cli.other_files import START_BYTES, describe, may_be_seed_file
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 
 FORMAT, VERSION = "gossipcar-export", 1
@@ -38,6 +39,14 @@ class Batch(NamedTuple):
     lines: bytes
 
 
+class MayBeSeedFile(DamagedFile):
+    """The input is no export, but begins like a seed file. `lines` yields its content, which a pipe gives only once."""
+
+    def __init__(self, lines: Iterable[bytes]) -> None:
+        super().__init__("this is not an export, but a JSON object")
+        self.lines = lines
+
+
 def end_line(keys: int) -> bytes:
     """Returns the last line of an export file. It states the number of `keys`, so that truncation can be detected."""
     return json.dumps({"end": True, "keys": keys}).encode() + b"\n"
@@ -47,22 +56,20 @@ def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
     """Yields an export file's lines, one per key, in batches. Raises OSError or DamagedFile, possibly midway."""
     lines = read_lines(file)
     number = _read_header(lines)
-    batch: list[bytes] = []
-    first_line, size, records = number + 1, 0, 0
-    end = None
-    for number, line in lines:
-        if len(line) >= MAX_LINE_CHARACTERS:
-            raise DamagedFile(f"line {number}: the line is too long for a record; export again")
-        if end := _parse_end_line(number, line):
-            break
-        if batch and (len(batch) == BATCH_LINES or size + len(line) > BATCH_BYTES):
-            yield Batch(first_line, b"".join(batch))
-            first_line, batch, size = number, [], 0
-        batch.append(line)
-        size += len(line)
-        records += bool(line.strip())
-    if batch:
-        yield Batch(first_line, b"".join(batch))
+    records = 0
+    end: Mapping[str, Any] | None = None
+
+    def up_to_end_line() -> Iterator[tuple[int, bytes]]:
+        nonlocal number, records, end
+        for number, line in lines:
+            if len(line) >= MAX_LINE_CHARACTERS:
+                raise DamagedFile(f"line {number}: the line is too long for a record; export again")
+            if end := _parse_end_line(number, line):
+                return
+            records += bool(line.strip())
+            yield number, line
+
+    yield from in_batches(up_to_end_line())
     if not end:
         raise DamagedFile(f"line {number}: the export is cut off after this line; export again")
     if end.get("keys") != records:
@@ -75,15 +82,32 @@ def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
             raise DamagedFile(f"line {number}: there is text after the end of the export; import one export at a time")
 
 
+def in_batches(lines: Iterable[tuple[int, bytes]]) -> Iterator[Batch]:
+    """Groups consecutive (line number, line) into batches."""
+    batch: list[bytes] = []
+    first_line = size = 0
+    for number, line in lines:
+        if batch and (len(batch) == BATCH_LINES or size + len(line) > BATCH_BYTES):
+            yield Batch(first_line, b"".join(batch))
+            batch = []
+        if not batch:
+            first_line, size = number, 0
+        batch.append(line)
+        size += len(line)
+    if batch:
+        yield Batch(first_line, b"".join(batch))
+
+
 def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
     """Consumes an export file's lines up to its header, and returns the header's line number. Raises DamagedFile."""
     for number, line in lines:
         if not line.strip() or line.startswith(_KUBECTL_NOTES):
             continue
-        header = _parse_frame(number, line, "format", "version")
+        # In a seed file, "Version" and "VERSION" are two keys, and no ambiguous field.
+        names_format = FORMAT in _parse_short_object(line).values()
+        header = _parse_frame(number, line, "format", "version") if names_format else {}
         if header.get("format") != FORMAT:
-            start = line[:_MAX_FRAME_CHARACTERS] + next(lines, (0, b""))[1][:_MAX_FRAME_CHARACTERS]
-            raise DamagedFile(f"line {number}: this is not an export, but {describe(start)}")
+            raise _not_an_export(number, line, lines)
         if header.get("version") != VERSION:
             raise DamagedFile(
                 f"line {number}: the export has version {json.dumps(header.get('version'))}, but this release reads "
@@ -91,6 +115,16 @@ def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
             )
         return number
     raise DamagedFile("it is empty; name a file that `export` wrote, or give `kubectl exec` the option -i")
+
+
+def _not_an_export(number: int, start: bytes, lines: Iterator[tuple[int, bytes]]) -> DamagedFile:
+    """Returns the error for a file that has `start` in place of the header, at line `number`. `lines` is the rest."""
+    rest = (line for _, line in lines)
+    while len(start) < START_BYTES and (line := next(rest, b"")):
+        start += line
+    if may_be_seed_file(start[:START_BYTES]):
+        return MayBeSeedFile(chain(repeat(b"\n", number - 1), [start], rest))  # errors keep their line numbers
+    return DamagedFile(f"line {number}: this is not an export, but {describe(start[:START_BYTES])}")
 
 
 def _parse_end_line(number: int, line: bytes) -> Mapping[str, Any] | None:
@@ -106,9 +140,14 @@ def _parse_frame(number: int, line: bytes, *names: str) -> Mapping[str, Any]:
     `names` are the fields that such a line has. Raises DamagedFile.
     """
     try:
-        fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
-        return FieldNames(*names, exact_wins=True).respell(fields) if isinstance(fields, dict) else {}
+        return FieldNames(*names, exact_wins=True).respell(_parse_short_object(line))
     except AmbiguousField as error:
         raise DamagedFile(f"line {number}: {error}") from None
+
+
+def _parse_short_object(line: bytes) -> dict[str, Any]:
+    try:
+        fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
     except (RecursionError, ValueError):
         return {}
+    return fields if isinstance(fields, dict) else {}

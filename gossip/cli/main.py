@@ -44,7 +44,7 @@ COMMANDS = {
     "publish": "Send a message to all pods",
     "subscribe": "Print the messages of channels",
     "export": "Write the map to a file",
-    "import": "Copy keys from an export or from Redis, or check a Redis",
+    "import": "Copy keys from an export, seed file or Redis; check a Redis",
     "peers": "Print the state of the node's peers",
     "stats": "Print the node's statistics",
     "doctor": "Find problems with settings, DNS, ports, peers and clocks",
@@ -61,14 +61,14 @@ _DOCTOR = (
     "flags and environment of the node, before the node starts or beside it. It changes nothing."
 )
 _IMPORT = (
-    "Write the keys of an export, or of a running Redis, to the map. From Redis, it copies the keys with their TTLs, "
-    "and reports those that it skips, such as lists. Imported keys replace newer values and bring back deleted "
+    "Write the keys of an export, a seed file or a running Redis to the map. From Redis, it copies the keys with their "
+    "TTLs, and reports those that it skips, such as lists. Imported keys replace newer values and bring back deleted "
     "keys, unless you give --skip-existing; other keys stay."
 )
 _IMPORT_STATUSES = (
     "0 done; 1 Redis has no keys, some of them could not be imported, the map was full and evicted values, or "
     f"{_TOO_FEW_PEERS}; 2 wrong usage; 3 no node answers, or Redis doesn't; 4 the node or Redis refused a request, the "
-    "export is damaged, or standard output cannot be written. With --check: 0 the workload fits; 1 it doesn't fit; 4 "
+    "file is damaged, or standard output cannot be written. With --check: 0 the workload fits; 1 it doesn't fit; 4 "
     "Redis won't tell enough"
 )
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
@@ -323,9 +323,9 @@ def _parser(with_node_settings: bool) -> _Parser:
     _add_file(
         importing,
         "FILE|URL",
-        "an export, also with gzip, standard input by default; or redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], "
-        "all databases by default. The password may be in REDISCLI_AUTH instead. Use rediss:// for TLS, and add "
-        "?ssl_ca_certs=FILE for a private CA",
+        "an export or a seed file, also with gzip, standard input by default; or "
+        "redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], all databases by default. The password may be in "
+        "REDISCLI_AUTH instead. Use rediss:// for TLS, and add ?ssl_ca_certs=FILE for a private CA",
     )
     importing.add_argument(
         "--check",

@@ -2,9 +2,20 @@
 
 import re
 
+START_BYTES = 2_000
+"""Number of bytes at the start of a file by which it is recognized."""
+
 _EXCERPT_CHARACTERS = 60
 
 _FROM_REDIS = "start a Redis server with this file, and run `import redis://HOST:PORT`"
+
+_OTHER_FIELDS = rb'(?:[^"{}]|"(?:[^"\\]|\\.)*")*'
+"""Matches JSON up to any field of the same object, but not into a nested one."""
+
+# What follows the opening brace of an export's objects. Any other object may be a seed file.
+_HEADER = rb'%b"format"\s*:\s*"gossipcar-export"' % _OTHER_FIELDS
+_RECORD = rb'(?=%b"key"\s*:\s*")%b"(value|base64)"\s*:\s*"' % (_OTHER_FIELDS, _OTHER_FIELDS)
+_END_LINE = rb'\s*"end"\s*:\s*true\s*,\s*"keys"\s*:\s*[0-9]+\s*\}'
 
 _KINDS = (
     (rb"(REDIS|VALKEY)[0-9]{3}", f"an RDB dump of Redis; {_FROM_REDIS}"),
@@ -17,12 +28,18 @@ _KINDS = (
     (rb"\x04\x22\x4d\x18", "an LZ4 file; pipe it through `lz4 -dc`"),
     (rb"PK\x03\x04", "a zip archive; pipe it through `funzip`, or unpack it"),
     (rb"7z\xbc\xaf", "a 7z archive; unpack it"),
-    (rb"(?s).{257}ustar", "a tar archive; unpack it, or pipe the output of `tar -xOf FILE`"),
-    (rb"\s*\[\s*\{", "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
-    (rb'\s*\{\s*"[^"]*"\s*:\s*\{', "a JSON object of entries; send it to POST /map, or use it as SEED_FILE"),
-    (rb"\s*\{\s*\n", "JSON with several lines for each object, as `jq .` writes it; pipe it through `jq -c .`"),
+    (rb"(?s).{257}ustar *\0", "a tar archive; unpack it, or pipe the output of `tar -xOf FILE`"),
     (
-        rb'(?i)\s*\{.*"key"\s*:\s*"',
+        rb"(?i)\s*\[\s*\{(%b|%b)" % (_HEADER, _RECORD),
+        "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`",
+    ),
+    (
+        rb"(?i)\s*\{[ \t\r]*\n(%b|%b)" % (_HEADER, _RECORD),
+        "JSON with several lines for each object, as `jq .` writes it; pipe it through `jq -c .`",
+    ),
+    (rb"(?i)\s*\{(%b|%b)" % (_HEADER, _END_LINE), "a damaged part of one; export again"),
+    (
+        rb"(?i)\s*\{%b" % _RECORD,
         'records without a header; add the first line {"format": "gossipcar-export", "version": 1} and the last line '
         '{"end": true, "keys": N} for N records, or select the keys with `export --prefix`',
     ),
@@ -30,16 +47,19 @@ _KINDS = (
 """Pairs of (pattern for the start of a file, what the file is and how to import it). The first match counts."""
 
 
+def may_be_seed_file(start: bytes) -> bool:
+    """Returns whether a file begins with a JSON object that is no part of an export."""
+    return start.lstrip().startswith(b"{") and not any(re.match(pattern, start) for pattern, _ in _KINDS)
+
+
 def describe(start: bytes) -> str:
     """Returns what a file that begins with `start` is, and what to do. Quotes at most a few printable characters."""
     for pattern, description in _KINDS:
         if re.match(pattern, start):
             return description
-    advice = "name a file that `export` wrote"
+    advice = "name a file that `export` wrote, or a seed file: one JSON object"
     line = " ".join(start.partition(b"\n")[0].decode(errors="surrogateescape").split())
     excerpt = line[:_EXCERPT_CHARACTERS]
     if not excerpt.isprintable():
         return f"binary data; {advice}"
-    if line.startswith("{"):
-        advice += ", or send JSON of your own to POST /map"
     return f"text that begins with `{excerpt}{'...' if excerpt != line else ''}`; {advice}"

@@ -1,8 +1,10 @@
 """The commands `export` and `import`, which stream a node's map to and from a file (see `export_file.py`).
 
-`redis_import/` reads a Redis server instead, and sends its keys with the same `Import`.
+`import` also reads a seed file (`seed_file.py`). `redis_import/` reads a Redis server instead, and sends its keys with
+the same `Import`.
 """
 
+import io
 import os
 import tempfile
 from argparse import Namespace
@@ -11,8 +13,9 @@ from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
-from gossip.cli.export_file import HEADER, Batch, DamagedFile, end_line, read_batches
+from gossip.cli.export_file import HEADER, Batch, DamagedFile, MayBeSeedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
+from gossip.cli.seed_file import read_seed_batches
 from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotReachable, RequestRefused
 
@@ -93,7 +96,7 @@ def _replacing(path: str) -> Iterator[BinaryIO]:
 
 
 def run_import(client: Client, args: Namespace) -> int:
-    """Runs `gossipcar import`: writes the keys of an export to the map, and waits for the peers' acks."""
+    """Runs `gossipcar import`: writes the keys of an export or a seed file to the map, and waits for acks."""
     is_piped = args.file == STANDARD_STREAM
     if is_piped and os.isatty(0):
         raise WrongUsage("name the file to import, or send it to standard input")
@@ -102,7 +105,7 @@ def run_import(client: Client, args: Namespace) -> int:
     try:
         verb = "read" if args.skip_existing else "imported"
         with open(0 if is_piped else args.file, "rb", closefd=not is_piped) as file, progress(verb) as report:
-            for batch in read_batches(file):
+            for batch in job.read(file, name):
                 job.send(batch)
                 report(job.sent)
     except OSError as error:
@@ -130,9 +133,18 @@ class Import:
         self._imported = self._expired = self._existing = 0
         self._is_acked = True
         """Whether enough peers have acked each batch of imported keys so far."""
-        stats = client.stats()
+        self._is_seed_file = False
+        self._stats = stats = client.stats()
         self._evictions_before = int(stats.get("nEvictions", 0))
         self._keys_before = int(stats.get("entries", 0))
+
+    def read(self, file: io.BufferedReader, name: str) -> Iterator[Batch]:
+        """Yields the batches of an export or a seed file. `name` is for warnings. Raises OSError or DamagedFile."""
+        try:
+            yield from read_batches(file)
+        except MayBeSeedFile as found:
+            self._is_seed_file = True
+            yield from read_seed_batches(found.lines, self._stats, lambda problem: warn(f"{name}: {problem}"))
 
     def send(self, batch: Batch) -> None:
         """Writes a batch of keys to the node, and waits for the node's peers to ack it.
@@ -156,7 +168,7 @@ class Import:
     def locate(self, error: RequestRefused) -> str:
         """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
         is_located = error.status in (404, 501) or str(error).startswith("line ")
-        return str(error) if is_located else f"line {self._first_line}: {error}"
+        return str(error) if is_located or self._is_seed_file else f"line {self._first_line}: {error}"
 
     @property
     def sent(self) -> int:
@@ -182,7 +194,7 @@ class Import:
         """Returns the exit status of a complete import. Prints an error if keys lack acks, or were evicted, and a
         warning if the map may have keys that the source lacks."""
         status = DONE
-        if self._keys_before and self._imported and not self._skips_existing:
+        if self._keys_before and self._imported and not (self._skips_existing or self._is_seed_file):
             warn(
                 f"the map had {count_keys(self._keys_before)} before, and an import deletes none: after a rehearsal, "
                 "sessions that have ended at the source are still valid. It also replaces newer values, unless you "

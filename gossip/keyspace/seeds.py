@@ -3,13 +3,14 @@
 Invariants:
 
 - The map wins: a seed is added only for a key without an entry, so a changed SEED_FILE changes no value.
-- No secrets: the warning goes into the log, so it shows no value but those in `_SWITCHES`.
+- No secrets: the warning goes into the log, so it shows no value.
 """
 
 import heapq
 import logging
+import os
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
 
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.revisions import is_seed
@@ -21,18 +22,17 @@ _KEYS_PER_SECOND = 1_000
 _NAMED, _KEY_CHARACTERS = 20, 100
 """The most keys that the warning names, and the most characters of each."""
 
-_SWITCHES = (b"on", b"off", b"true", b"false")
-
 log = logging.getLogger("gossipcar.node")
 
 
 class Seeds:
     """The seeds of this node's SEED_FILE. One thread calls `check`."""
 
-    def __init__(self, store: Store, entries: Sequence[tuple[bytes, Entry]]) -> None:
+    def __init__(self, store: Store, entries: Sequence[tuple[bytes, Entry]], path: str) -> None:
         self._store = store
         self._entries = entries
-        self._differing: Mapping[bytes, Entry] = {}
+        self._path = path
+        self._differing: set[bytes] = set()
         self._checks_to_skip = 0
         self.warning = ""
         """A sentence that names the keys whose seeds differ, and the remedy; empty if there are none."""
@@ -50,9 +50,9 @@ class Seeds:
             self._checks_to_skip -= 1
             return
         self._checks_to_skip = len(self._entries) // _KEYS_PER_SECOND
-        differing = {key: seed for key, seed in self._entries if self._differs(key, seed)}
-        self.warning = _describe(differing) if differing else ""
-        if differing.keys() - self._differing.keys():
+        differing = {key for key, seed in self._entries if self._differs(key, seed)}
+        self.warning = _describe(differing, self._path) if differing else ""
+        if differing - self._differing:
             log.warning("initial values differ from SEED_FILE", extra={"problem": self.warning})
         self._differing = differing
 
@@ -61,23 +61,12 @@ class Seeds:
         return entry is not None and entry.value != seed.value and is_seed(entry)
 
 
-def _describe(differing: Mapping[bytes, Entry]) -> str:
+def _describe(differing: Collection[bytes], path: str) -> str:
     keys = heapq.nsmallest(_NAMED, differing)
     names = ", ".join(repr(key.decode()[:_KEY_CHARACTERS]) for key in keys)
     more = f" and {len(differing) - _NAMED} more" if len(differing) > _NAMED else ""
     return (
         f"SEED_FILE differs from the map for {names}{more}; the map keeps its values until all pods are lost; "
-        f"to apply the file's value, run `{_put_command(keys[0], differing[keys[0]].value or b'')}`"
+        f"after each change of the file, run `python gossipcar.py import {shlex.quote(os.path.abspath(path))}`, "
+        "which also replaces what clients have written to its keys"
     )
-
-
-def _put_command(key: bytes, value: bytes) -> str:
-    """Returns the shell command that writes a value, with KEY and VALUE in place of what can't be shown."""
-    name = key.decode()
-    arguments = [
-        name if name.isprintable() and len(name) <= _KEY_CHARACTERS else "KEY",
-        value.decode() if value in _SWITCHES else "VALUE",
-    ]
-    if name.startswith("-"):
-        arguments.insert(0, "--")
-    return f"python gossipcar.py put {shlex.join(arguments)}"

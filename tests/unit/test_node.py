@@ -12,6 +12,7 @@ import requests
 
 from gossip.config.settings import SettingError
 from gossip.node import Node
+from tests.support.commands import run_command
 from tests.support.nodes import wait_until
 from tests.unit.whole_node import get_from_client_port, make_node, running
 
@@ -57,13 +58,16 @@ def test_later_seed_file_adds_values_but_changes_none(tmp_path: Path, old: str, 
 
 
 @pytest.mark.slow
-def test_changed_initial_value_is_among_the_warnings(tmp_path: Path) -> None:
+def test_changed_initial_value_is_among_the_warnings_until_their_command_has_run(tmp_path: Path) -> None:
     before, after = tmp_path / "before.json", tmp_path / "after.json"
     before.write_text('{"flags/a": {"value": "off"}}')
     after.write_text('{"flags/a": "on"}')
     with running(SEED_FILE=str(before)) as peer, running(SEED_FILE=str(after), PEERS=address(peer)) as node:
-        wait_until(lambda: "gossipcar.py put flags/a on" in get_from_client_port(node, "/stats")[1])
+        wait_until(lambda: f"`python gossipcar.py import {after}`" in get_from_client_port(node, "/stats")[1])
         assert "SEED_FILE" not in get_from_client_port(peer, "/stats")[1]
+        assert run_command(str(node.servers["clients"][0].port), "import", str(after)) == (0, b"imported 1 key\n", "")
+        wait_until(lambda: get_from_client_port(peer, "/map/flags/a") == (200, "on"))
+        wait_until(lambda: "SEED_FILE" not in get_from_client_port(node, "/stats")[1])
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Reads SEED_FILE, the JSON file with the values that a node starts with.
+"""Reads a seed file: the JSON with the values that a node starts with (SEED_FILE), or that `import` applies.
 
 The file is one object. A key's value is an entry as in a bulk write, or else *flat*: a string stands for its text, and
 any other value for its JSON. An object is always an entry, so that a misspelled `value` is not stored in silence.
@@ -67,19 +67,34 @@ def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, I
     """
     if not settings.seed_file:
         return {}
-    limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
+    limit = max_seed_file_bytes(settings.max_store_bytes)
     try:
-        values = _parse_object(_read_text(settings.seed_file, limit), limit)
-        for key, value in values.items():
-            values[key] = _as_entry(key, value)
-        items, problems = parse_entries(values, settings.max_value_bytes, _refuse_ttl)
-        for key in values.repeated[:MAX_WARNINGS]:
-            problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
-        ignored_input.note("SEED_FILE", problems)
-        return _without_expired(items)
+        items, problems = parse_seeds(_read_text(settings.seed_file, limit), limit, settings.max_value_bytes)
     except (HttpError, OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or str(error).removesuffix(FOR_SECONDS_USE_TTL)
+        reason = getattr(error, "strerror", None) or error
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+    ignored_input.note("SEED_FILE", problems)
+    return _without_expired(items)
+
+
+def max_seed_file_bytes(max_store_bytes: int) -> int:
+    """Returns the size limit of a seed file for a node with this MAX_STORE_BYTES."""
+    return _SEED_FILE_RATIO * max_store_bytes + _SEED_FILE_BYTES
+
+
+def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:
+    """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises HttpError."""
+    values = _parse_object(text, max_keys)
+    del text  # a large file must not stay in memory beside its items
+    for key, value in values.items():
+        values[key] = _as_entry(key, value)
+    try:
+        items, problems = parse_entries(values, max_value_bytes, _refuse_ttl)
+    except HttpError as error:
+        raise HttpError(error.response.status, str(error).removesuffix(FOR_SECONDS_USE_TTL)) from None
+    for key in values.repeated[:MAX_WARNINGS]:
+        problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
+    return items, problems
 
 
 def _read_text(path: str, limit: int) -> bytes:
@@ -140,4 +155,4 @@ def _without_expired(seeds: dict[bytes, Item]) -> dict[bytes, Item]:
 
 def _refuse_ttl(ttl: float | None) -> int:
     """Raises HttpError for a `ttl` in the file of initial values, because each node would compute another expiry."""
-    raise HttpError(422, "values to start with cannot have a ttl")
+    raise HttpError(422, "values to start with cannot have a ttl; remove it")

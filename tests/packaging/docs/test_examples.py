@@ -164,5 +164,5 @@ def test_every_command_is_tested() -> None:
     elsewhere = {*pages("testing", "moving-from-redis", "redis-import")}  # .ci/run, and test_moving.py
     assert pages_with(is_for_kubernetes=False) == here | elsewhere
     in_test_kubectl = ("runbook", "full-map", "maintenance", "secrets", "backup", "upgrading", "security", "tls")
-    assert pages_with(is_for_kubernetes=True) == {*pages(*in_test_kubectl, "kustomize", "helm")}
+    assert pages_with(is_for_kubernetes=True) == {*pages(*in_test_kubectl, "configuration", "kustomize", "helm")}
     assert {page for page in here for example in examples(page) if ".venv/" in example.command} == {README}

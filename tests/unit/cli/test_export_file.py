@@ -182,7 +182,7 @@ def archive(kind):
         ("\n".join(json.dumps(line, indent=2) for line in OBJECTS), "JSON with several lines for each object"),
         (json.dumps(OBJECTS, indent=2), "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
         (json.dumps(OBJECTS * 100), "a JSON array"),
-        (json.dumps({"key": {"value": "1"}}, indent=2), "a JSON object of entries; send it to POST /map"),
+        (HEADER[:40], "a damaged part of one; export again"),
         (RECORD, f"records without a header; add the first line {HEADER.strip()} and the last line"),
         (bz2.compress(EXPORT.encode()), "a bzip2 file; pipe it through `bzip2 -dc`"),
         (b"\xfd7zXZ\0\0", "an xz file"),

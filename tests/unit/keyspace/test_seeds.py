@@ -12,9 +12,9 @@ def seeded(values):
     return api
 
 
-def started(in_map, in_file):
+def started(in_map, in_file, path="/seeds/flags.json"):
     api = seeded(in_map)
-    seeds = Seeds(api.store, [*seeded(in_file).store.items()])
+    seeds = Seeds(api.store, [*seeded(in_file).store.items()], path)
     seeds.add_missing()
     seeds.check()
     return api, seeds
@@ -30,7 +30,8 @@ def test_changed_keys_are_logged_once_and_named_until_they_are_written(caplog):
     seeds.check()
     assert seeds.warning == (
         "SEED_FILE differs from the map for 'flags/a'; the map keeps its values until all pods are lost; "
-        "to apply the file's value, run `python gossipcar.py put flags/a on`"
+        "after each change of the file, run `python gossipcar.py import /seeds/flags.json`, "
+        "which also replaces what clients have written to its keys"
     )
     api.put("/map/flags/a", b"off")
     seeds.check()
@@ -47,19 +48,12 @@ def test_initial_value_that_arrives_later_is_named():
     assert sorted("'a'" in seeds.warning for _, seeds in nodes) == [False, True]
 
 
-@pytest.mark.parametrize(
-    ("key", "value", "arguments"),
-    [
-        ("db/password", "s3cret", "db/password VALUE"),
-        ("flags/a b", "true", "'flags/a b' true"),
-        ("-a", "off", "-- -a off"),
-        ("a\x1b", "1", "KEY VALUE"),
-        ("a" * 101, "1", "KEY VALUE"),
-    ],
-)
-def test_command_suits_a_shell_and_shows_no_secret(key, value, arguments):
-    _, seeds = started({key: "old"}, {key: value})
-    assert seeds.warning.endswith(f" put {arguments}`")
+@pytest.mark.parametrize(("path", "argument"), [("/my flags.json", "'/my flags.json'"), ("-a.json", "/-a.json")])
+def test_command_suits_a_shell_and_shows_no_secret(monkeypatch, path, argument):
+    monkeypatch.chdir("/")
+    _, seeds = started({"a\x1b": "old"}, {"a\x1b": "s3cret"}, path)
+    assert f" import {argument}`" in seeds.warning
+    assert "s3cret" not in seeds.warning
     assert seeds.warning.isprintable()
 
 
