@@ -10,6 +10,7 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from gossip.frontends.http.flag_types import BOOLEANS, PREFIX, explain_boolean
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
@@ -28,9 +29,6 @@ from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import Entry
 
-PREFIX = b"flags/"
-"""The key prefix under which feature flags are stored in the map."""
-
 FLAGS_PATH = "/ofrep/v1/evaluate/flags"
 EVENTS_PATH = "/ofrep/v1/events"
 
@@ -39,9 +37,6 @@ MAX_FLAGS_BYTES = 16 * 2**20
 
 _STREAMS = [{"type": "sse", "endpoint": {"requestUri": EVENTS_PATH}}]
 """The OFREP `eventStreams` field, which tells OpenFeature client libraries where to listen for changes of flags."""
-
-_BOOLEANS = {"on": True, "off": False}
-"""Words that count as boolean flag values, in addition to JSON's `true` and `false`."""
 
 _EVENT_LOOP_BYTES = 4096
 """Flag values and evaluation contexts over this many bytes are parsed on a worker thread, not on the event loop."""
@@ -58,6 +53,8 @@ class _Evaluation(NamedTuple):
 
     content: bytes
     etag: str
+    mistyped: list[tuple[bytes, bytes]]
+    """The mistyped flags, as (key, value)."""
 
 
 class _Snapshot(NamedTuple):
@@ -102,6 +99,7 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
             return _json_response(404, {"key": name, "errorCode": "FLAG_NOT_FOUND", "errorDetails": details})
+        services.mistyped_flags.note(key, entry.value or b"")
         if not request.may_block:
             return _json_response(200, _evaluate(key, entry))
         request.acquire_memory(max_json_bytes(entries=[(key, entry)]))
@@ -130,9 +128,11 @@ def evaluate_flags(services: ApiServices, request: Request) -> Response:
 
     try:
         _check_context(request)
-        content, etag = request.read_within_budget(read, lambda result: len(result.content))
+        content, etag, mistyped = request.read_within_budget(read, lambda result: len(result.content))
     except _EvaluationError as failure:
         return _json_response(400, failure.fields)
+    for key, value in mistyped:
+        services.mistyped_flags.note(key, value)
     headers: Headers = (("ETag", etag),)
     if matches_etag(etag, request.head.headers.get(b"if-none-match", b"")):
         return Response(304, headers=headers)
@@ -163,8 +163,9 @@ def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
             )
     near_limit.note(Limit.FLAGS_BYTES, size, MAX_FLAGS_BYTES)
     content = b'{"flags": [%b], "eventStreams": %b}\n' % (b", ".join(chunks), json.dumps(_STREAMS).encode())
+    mistyped = [(key, entry.value) for key, entry in flags if entry.value and explain_boolean(key, entry.value)]
     # The ETag is a hash of the content, so that it survives a restart of the node and a rewrite of the same value.
-    return _Evaluation(content, etag=f'"{hashlib.sha256(content).hexdigest()[:32]}"')
+    return _Evaluation(content, etag=f'"{hashlib.sha256(content).hexdigest()[:32]}"', mistyped=mistyped)
 
 
 class _FlagWatcher(Watcher):
@@ -223,7 +224,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
         ) from None
     if sum(map(text.count, '",[{')) > MAX_JSON_ELEMENTS:
         raise _EvaluationError("PARSE_ERROR", "the value of this flag has too many elements; split it into several")
-    value: Any = _BOOLEANS.get(text.strip())
+    value: Any = BOOLEANS.get(text.strip())
     if value is None:
         try:
             value = parse_json(text.encode())

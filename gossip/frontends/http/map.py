@@ -5,6 +5,7 @@
 from collections.abc import Mapping, Sequence
 from functools import partial
 
+from gossip.frontends.http.flag_types import PREFIX as FLAGS_PREFIX
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.formats.encoding import (
@@ -247,7 +248,11 @@ def write_value(services: ApiServices, request: Request) -> Response:
     """Stores the body, with its content type, under the key in the path: 201 for a new key, 204 for an overwrite."""
     content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
     refuse_marker(content_type)
-    return _write(services, request, _path_key(request), parse_query(request.head.query).parameters, content_type)
+    key = _path_key(request)
+    response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
+    if key.startswith(FLAGS_PREFIX) and (problem := services.mistyped_flags.note(key, request.body)):
+        return response.map_final(partial(with_warnings, [problem]))
+    return response
 
 
 def delete_value(services: ApiServices, request: Request) -> Response:

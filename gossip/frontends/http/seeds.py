@@ -8,10 +8,12 @@ import json
 import os
 import re
 from collections import Counter
+from itertools import islice
 from typing import Any
 
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
+from gossip.frontends.http.flag_types import explain_boolean, explain_quoted_number
 from gossip.frontends.http.formats.json_input import (
     FOR_SECONDS_USE_TTL,
     check_form,
@@ -63,7 +65,7 @@ class _Object(dict[str, Any]):
 def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, Item]:
     """Reads the node's initial values from SEED_FILE. Returns the items by key.
 
-    Skips expired values, and notes ignored fields and repeated keys. Raises SettingError if the file is unusable.
+    Skips expired values, and notes the file's problems. Raises SettingError if the file is unusable.
     """
     if not settings.seed_file:
         return {}
@@ -86,6 +88,7 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
     """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises HttpError."""
     values = _parse_object(text, max_keys)
     del text  # a large file must not stay in memory beside its items
+    are_flat_strings = [isinstance(value, str) for value in values.values()]
     for key, value in values.items():
         values[key] = _as_entry(key, value)
     try:
@@ -94,7 +97,11 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
         raise HttpError(error.response.status, str(error).removesuffix(FOR_SECONDS_USE_TTL)) from None
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
-    return items, problems
+    mistyped = (
+        explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_flat_string else "")
+        for (key, item), is_flat_string in zip(items.items(), are_flat_strings, strict=True)
+    )
+    return items, [*problems, *islice(filter(None, mistyped), MAX_WARNINGS)]
 
 
 def _read_text(path: str, limit: int) -> bytes:
