@@ -195,7 +195,7 @@ def run_add(client: Client, args: Namespace) -> int:
 
 def run_renew(client: Client, args: Namespace) -> int:
     """Runs `gossipcar renew`: sets a new TTL on a key."""
-    return _status(client.renew(args.key, args.ttl) is not None)
+    return _status(client.renew(args.key, args.ttl, wait=args.wait, wait_timeout=args.timeout) is not None)
 
 
 def run_limit(client: Client, args: Namespace) -> int:

@@ -278,10 +278,14 @@ def _parser(with_node_settings: bool) -> _Parser:
     _add_wait(counter)
 
     renew = add_client(
-        "renew", client_commands.run_renew, "Set the TTL of a value, in seconds from now.", "the key has no value"
+        "renew",
+        client_commands.run_renew,
+        "Set the TTL of a value, in seconds from now.",
+        f"the key has no value, or {_TOO_FEW_PEERS}",
     )
     renew.add_argument("key", metavar="KEY", type=_key)
     renew.add_argument("ttl", metavar="SECONDS", type=_seconds)
+    _add_wait(renew)
 
     limit = add_client(
         "limit",

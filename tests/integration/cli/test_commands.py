@@ -127,6 +127,9 @@ def test_writes_wait_for_peers(run: Run) -> None:
     assert run("put", "awaited", "1", "--wait", "all", "--timeout", "3") == SILENT
     too_few = (1, "", "gossipcar: written, but when the time was up 0 peers were known to hold it\n")
     assert run("put", "awaited", "1", "--wait", "1", "--timeout", "0.05") == too_few
+    assert run("renew", "awaited", "60", "--wait", "all") == SILENT
+    assert run("renew", "none", "60", "--wait", "all") == ABSENT
+    assert run("renew", "awaited", "60", "--wait", "1", "--timeout", "0.05") == too_few
     assert run("delete", "awaited", "--wait", "1", "--timeout", "0.05") == too_few
 
 
