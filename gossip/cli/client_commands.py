@@ -14,6 +14,7 @@ from functools import cache
 from typing import Any
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
+from gossip.cli.writers import describe_write, pod_names
 from gossip.client import Client, ConditionFailed, Entry, NotConfirmed, NotReachable, RequestRefused
 
 _TIMEOUT_SECONDS = 5.0
@@ -75,8 +76,9 @@ def run_get(client: Client, args: Namespace) -> int:
     """Runs `gossipcar get`: prints the values of keys, raw for one key, else as `key=value` or JSON lines."""
     if args.json:
         entries = [(key, entry) for key in args.keys if (entry := client.entry(key))]
+        names = pod_names(client) if entries else {}
         for key, entry in entries:
-            write_line(json.dumps(_entry_to_json(key, entry)))
+            write_line(json.dumps(_entry_to_json(key, entry) | describe_write(entry, names)))
         return _status(bool(entries))
     if len(args.keys) == 1:
         return _print_value(client.get(*args.keys))

@@ -209,7 +209,9 @@ def _parser(with_node_settings: bool) -> _Parser:
         "no key has a value",
     )
     get.add_argument("keys", metavar="KEY", nargs="+", type=_key)
-    get.add_argument("--json", action="store_true", help="print a line of JSON for each key, with its ETag and expiry")
+    get.add_argument(
+        "--json", action="store_true", help="print a line of JSON for each key, with its ETag, expiry, writer and time"
+    )
 
     put = add_client(
         "put", client_commands.run_put, "Write a value.", f"the condition does not hold, or {_TOO_FEW_PEERS}"

@@ -101,7 +101,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         node.start()
     except RuntimeError as error:
         return _fail(errors, f"{error}: raise the limit for threads (ulimit -u, or pids in a container)", CANNOT_START)
-    identity = {"origin": f"{node.store.node_id:016x}", "cluster": settings.cluster_name}
+    identity = {"origin": f"{node.store.node_id:016x}", "pod": settings.my_pod_name, "cluster": settings.cluster_name}
     log.info("node is up", extra={**identity, "version": __version__})
     _wait_for_signal(signals, handler)
     # A second signal aborts the graceful shutdown, with the shell's exit status 128 + signal number. If the system

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
+from gossip.sync.peers.name_log import NameLog
 from gossip.sync.wire.messages import NodeMeta
 
 KEEP_SECONDS = 300.0
@@ -126,6 +127,7 @@ class PeerStatsTable:
         since its last answer, and infinity if the address is no longer a peer's."""
         self._now = now
         self._last_failure = last_failure
+        self._name_log = NameLog(now)
         self._lock = threading.Lock()
         self._latest: dict[int, PeerStats] = {}
         """Stats by node ID, ordered from the least to the most recently heard peer."""
@@ -137,6 +139,7 @@ class PeerStatsTable:
         `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
         microseconds by which the peer's clock is ahead.
         """
+        self._name_log.note(sender)
         with self._lock:
             stats = self._update(sender, in_sync)
             for other in [*self._latest.values()]:
@@ -167,6 +170,7 @@ class PeerStatsTable:
 
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
         """Records a sync that a peer began with this node."""
+        self._name_log.note(sender)
         with self._lock:
             stats = self._update(sender, in_sync)
             if stats.uncalled_since is None and (not stats.address or self._last_failure(stats.address) == math.inf):

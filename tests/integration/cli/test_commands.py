@@ -111,6 +111,40 @@ def test_get_as_json_has_the_metadata(run: Run) -> None:
     assert run("get", "--json", "none") == ABSENT
 
 
+WRITTEN_AT = "2026-12-31T07:12:01.089Z"
+OWN_STATS = response(200, b"origin=a1\nname=shop-1\n")
+FORBIDDEN = response(403, b"not for this token")
+PEERS = response(200, b'{"peers": [{"origin": "b2", "name": "shop-2"}], "lastSeen": [{"origin": "c3", "name": "old"}]}')
+
+
+@pytest.mark.parametrize(
+    ("origin", "stamp", "reports", "expected"),
+    [
+        ("a1", 1798701121089050, [OWN_STATS, FORBIDDEN], ("shop-1", WRITTEN_AT)),
+        ("b2", 1798701121089050, [FORBIDDEN, PEERS], ("shop-2", WRITTEN_AT)),
+        ("c3", 1798701121089050, [OWN_STATS, PEERS], ("old", WRITTEN_AT)),
+        ("d4", 1798701121089050, [OWN_STATS, PEERS], (None, WRITTEN_AT)),
+        ("b2", 1798701121089050, [response(401), response(200, b"<html>")], (None, WRITTEN_AT)),
+        ("b2", 1798701121089050, [OWN_STATS, response(200, b'{"peers": [{"origin": "b2"}]}')], (None, WRITTEN_AT)),
+        ("e5", 1, [OWN_STATS, PEERS], ("SEED_FILE", None)),
+        ("e5", 1600000000000000, [OWN_STATS, PEERS], ("SEED_FILE", None)),
+    ],
+    ids=["own", "peer", "failed peer", "gone", "no reports", "older node", "seed", "seed with an expiry"],
+)
+def test_json_names_the_writer_as_far_as_the_node_tells(origin, stamp, reports, expected) -> None:
+    entry = {"value": "1", "stamp": stamp, "origin": origin, "expiry": None}
+    with scripted_node([response(200, json.dumps({"a": entry}).encode()), *reports]) as node:
+        status, output, errors = run_command(node.url, "get", "a", "--json")
+    fields = json.loads(output)
+    assert (status, errors, (fields["writtenBy"], fields["writtenAt"])) == (0, "", expected)
+
+
+def test_json_can_be_an_entry_of_a_seed_file(run: Run) -> None:
+    run("put", "original", "1")
+    seeds = f'{{"copy": {run("get", "--json", "original")[1]}}}'
+    assert run("import", stdin=seeds.encode()) == (0, "imported 1 key\n", "")
+
+
 def test_put_checks_its_condition(run: Run) -> None:
     failed = (1, "", "gossipcar: the value on this node doesn't match the condition; read it again\n")
     assert run("put", "lock", "me", "--if-absent") == SILENT

@@ -1,7 +1,9 @@
 """The `kubectl` commands in the docs work: nodes on this machine are the pods, and a small API server is Kubernetes."""
 
 import base64
+import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -11,13 +13,17 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+import requests
 import yaml
 
 from gossip.client import Client
+from gossip.client.testing import gossipcar  # noqa: F401
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import DOCS, Example, examples_of
 from tests.packaging.manifests.documented import render_example, with_components, write_chart
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
+from tests.support.cluster import are_in_sync
+from tests.support.commands import run_command
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program
@@ -53,6 +59,11 @@ fi
 
 def in_kubernetes(*pages: str) -> list[Example]:
     return [example for example in examples_of(*pages) if example.is_for_kubernetes]
+
+
+def for_a_wrong_value() -> list[Example]:
+    """The runbook's commands that the test of a flag runs."""
+    return [example for example in in_kubernetes("runbook") if re.search("flags/beta|ORIGIN", example.command)]
 
 
 def objects() -> list[Document]:
@@ -102,11 +113,18 @@ class Cluster:
         write_release("0.6.0", earlier, "gossipcar.py", "gossip")
         variants = (("1Mi", ROOT), ("1Mi", ROOT), ("1000", earlier))  # so the others withhold values from one node
         self.nodes = [
-            stack.enter_context(RunningNode(peer_port=port, environ={**settings, "MAX_VALUE_BYTES": limit}, root=root))
-            for port, (limit, root) in zip(ports, variants, strict=True)
+            stack.enter_context(
+                RunningNode(
+                    f"--my-pod-name=shop-{number}",
+                    peer_port=port,
+                    environ={**settings, "MAX_VALUE_BYTES": limit},
+                    root=root,
+                )
+            )
+            for number, (port, (limit, root)) in enumerate(zip(ports, variants, strict=True), 1)
         ]
-        logs = dict(zip(PODS, self.nodes, strict=True))
-        self.api = stack.enter_context(KubernetesApi(objects(), lambda pod: logs[pod].log))
+        self._stack, self._settings = stack, settings
+        self.api = stack.enter_context(KubernetesApi(objects(), lambda pod: self.nodes[PODS.index(pod)].log))
         node = {
             "CLIENT_PORT": str(self.nodes[0].client_port),
             "PEER_PORT": str(self.nodes[0].peer_port),
@@ -143,6 +161,13 @@ class Cluster:
             assert time.monotonic() < deadline, f"{example.command}\nprinted\n{done.stdout}{done.stderr}"
             time.sleep(0.2)
 
+    def replace_first_pod(self, name: str) -> None:
+        """Kill the node of `POD`, with its log, and start another one at its ports."""
+        old = self.nodes[0]
+        old.kill()
+        ports = {"client_port": old.client_port, "peer_port": old.peer_port}
+        self.nodes[0] = self._stack.enter_context(RunningNode(f"--my-pod-name={name}", environ=self._settings, **ports))
+
     def _mount_secret(self) -> None:
         """Update the file of the nodes, as Kubernetes does."""
         secret = base64.b64decode(self.api.objects["Secret", "gossipcar-peers"]["data"]["secret"])
@@ -165,6 +190,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def test_runbook(cluster: Cluster) -> None:
     first_look, *page = in_kubernetes("runbook", "full-map", "maintenance", "secrets")
+    page = [example for example in page if example not in for_a_wrong_value()]
     cluster.run(first_look)  # while the nodes are in sync
     node = cluster.nodes[0]
     assert node.put("report/1", b"x" * 2000) == 201
@@ -183,6 +209,48 @@ def test_runbook(cluster: Cluster) -> None:
     assert larger["env"] == [{"name": "MAX_STORE_BYTES", "value": "128Mi"}]
     assert ("Pod", "POD") not in cluster.api.objects
     assert cluster.api.objects["Node", "MACHINE"]["spec"] == {"unschedulable": True}
+
+
+def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) -> None:  # noqa: F811
+    def beta_at(*nodes):
+        urls = [f"{node.url}/ofrep/v1/evaluate/flags/beta" for node in nodes]
+        return [requests.post(url, json={}, timeout=10).json().get("value") for url in urls]
+
+    ship, change = in_kubernetes("configuration")
+    ask, search_logs, repair = for_a_wrong_value()
+    nodes = cluster.nodes
+    wait_until(lambda: all(node.is_ready() for node in nodes) and are_in_sync(nodes))
+
+    # Test it.
+    gossipcar.client.put("flags/beta", "on")
+    assert beta_at(gossipcar, *nodes) == [True, None, None, None]
+
+    # Ship it.
+    flags = (DOCS / "configuration.md").read_text().split("```json")[1].split("```")[0]
+    (cluster.folder / "flags.json").write_text(flags)
+    cluster.run(ship)
+    assert beta_at(*nodes) == [True] * 3
+
+    # Change it, by mistake to a string. Another pod notices that without a read.
+    cluster.run(change)
+    wait_until(lambda: "the flag 'beta' is the string False" in nodes[1].stats()["warnings"], what="the warning")
+    assert beta_at(*nodes) == ["False"] * 3
+
+    # Find who changed it, also after that pod has gone.
+    written = json.loads(cluster.run(ask))
+    assert written["writtenBy"] == "shop-1"
+    wait_until(lambda: json.loads(run_command(nodes[1].url, "get", "flags/beta", "--json")[1]) == written)
+    identity = f"origin={written['origin']} pod=shop-1"
+    assert f'msg="node is up" {identity}' in nodes[0].log
+    cluster.replace_first_pod("shop-4")
+    assert json.loads(cluster.run(ask._replace(output=""))) == written | {"writtenBy": None}
+    found = cluster.run(search_logs._replace(command=search_logs.command.replace("ORIGIN", written["origin"])))
+    assert found.endswith(f"{identity}\n")
+    assert nodes[1].log.count(identity) == 1
+
+    cluster.run(repair)
+    assert beta_at(*nodes) == [False] * 3
+    assert "the flag" not in nodes[1].stats()["warnings"]
 
 
 def test_upgrade_and_rollback(cluster: Cluster) -> None:

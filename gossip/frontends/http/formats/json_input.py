@@ -48,8 +48,9 @@ _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
 
 _ENTRY_FIELDS = FieldNames("value", "base64", "ttl", "expiry", "contentType", exact_wins=True)
-_KNOWN_FIELDS = _ENTRY_FIELDS.names | {"type", "stamp", "origin", "etag", "key", "event", "id"}
-"""The JSON fields of an entry that cause no warning: those of a write, and those that the node itself outputs."""
+_OUTPUT_FIELDS = {"type", "stamp", "origin", "etag", "key", "event", "id", "writtenBy", "writtenAt"}
+_KNOWN_FIELDS = _ENTRY_FIELDS.names | _OUTPUT_FIELDS
+"""The JSON fields of an entry that cause no warning: those of a write, and those that Gossipcar itself outputs."""
 
 MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
 """The range of a write's `expiry` field, in microseconds since the Unix epoch: the years 2001 to 5138.

@@ -165,3 +165,26 @@ def test_caller_is_stranded_once_each_peer_has_shown_to_be_another_node(now: Fak
     assert stranded(1) == [2]
     assert stranded(1, 2) == []
     assert stranded(1) == [], "a peer that has crashed"
+
+
+def test_each_process_is_logged_once_with_its_name(now, caplog) -> None:
+    caplog.set_level("INFO")
+    reports = PeerStatsTable(now, lambda _: 0.0)
+    for name in ("", "shop-1", "shop-1"):
+        reports.called(sender(0xA1)._replace(name=name), in_sync=True)
+        now.now += 3600  # the stats expire
+        reports.answered(sender(0xB2)._replace(name=name), True, A, 0.002, 0)
+    assert [(record.message, record.origin, record.pod) for record in caplog.records] == [
+        ("new peer", "00000000000000a1", "shop-1"),
+        ("new peer", "00000000000000b2", "shop-1"),
+    ]
+
+
+def test_flood_of_peers_is_logged_over_several_minutes(now, caplog) -> None:
+    caplog.set_level("INFO")
+    reports = PeerStatsTable(now, lambda _: 0.0)
+    for lines in (200, 210):
+        for node_id in range(210):
+            reports.called(sender(node_id)._replace(name="shop"), in_sync=True)
+        assert len(caplog.records) == lines
+        now.now += 60
