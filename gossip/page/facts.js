@@ -61,9 +61,15 @@ function failureRow(label, list) {
   return [label, total ? `${count(total)} (${names}${items.length > 3 ? ', …' : ''})` : '0', total > 0];
 }
 
-/** Formats a list such as `value_bytes:0.85,connections:0.9`. */
+/** The subject and the remedy of each limit, by its label. The node fills them in from `near_limit.py`. */
+const LIMITS = JSON.parse(decodeURIComponent(byId('near-limits').dataset.limits));
+
+/** Formats a list such as `value_bytes:0.85,connections:0.9`. A node that was upgraded meanwhile may have more limits. */
 function formatNearLimits(list) {
-  return [...list.matchAll(/(\w+):([\d.]+)/g)].map(([, name, ratio]) => `${name} at ${percent(Number(ratio))}`).join(', ');
+  return [...list.matchAll(/(\w+):([\d.]+)/g)].map(([, label, ratio]) => {
+    const { subject = label, remedy = 'see docs/limits.md' } = LIMITS[label] || {};
+    return `${subject} at ${percent(Number(ratio))} (${remedy})`;
+  }).join('; ');
 }
 
 /** Formats a percentile of the replication lag: its bucket's upper bound, or `0` before the first entry. */

@@ -13,6 +13,7 @@ async function refresh() {
   if (!document.hidden && !refreshTimer) refreshTimer = setTimeout(refresh, REFRESH_SECONDS * 1000);
   if (!answers) return;
   const [stats, report] = answers;
+  rememberPodNames([{ origin: stats.get('origin'), name: stats.get('name') }, ...report.peers, ...report.lastSeen]);
   showNode(stats, peersOf(report));
   if (!hasMeasured && !stats.get('notReadyBecause')) measureUsage();
   if (!document.hidden) watch();
@@ -24,13 +25,13 @@ function showNode(stats, peers) {
   showText(byId('name'), name);
   const running = `version ${stats.get('version')}, running for ${formatDuration(Number(stats.get('upTimeSecs')))}`;
   setText(byId('identity'), `${stats.get('cluster')}, ${running}`);
+  setText(byId('contents'), `${pluralize(Number(stats.get('entries')), 'key')}, ${percent(Number(stats.get('fill')))} full`);
   const [kind, message] = verdictOf(peers);
   if (document.body.classList.contains('disconnected')) announce('Connected again');
   showVerdict(kind, message);
   document.title = `${name}: ${message} · Gossipcar`;
   document.body.classList.remove('disconnected');
   byId('token-form').hidden = true;
-  rememberPodNames([{ origin: stats.get('origin'), podName: name }, ...peers]);
   showPicture(peers);
   showPeerList(peers);
   recordTraffic(stats, now);

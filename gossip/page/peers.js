@@ -32,8 +32,8 @@ function peersOf(report) {
 const podNames = new Map();
 
 function rememberPodNames(nodes) {
-  for (const { origin, podName } of nodes) {
-    if (origin && podName) podNames.set(origin, podName);
+  for (const { origin, name } of nodes) {
+    if (origin && name) podNames.set(origin, name);
   }
 }
 

@@ -204,7 +204,8 @@ def write_many(services: ApiServices, request: Request) -> Response:
     with parse_lock:
         items, problems = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
     del body
-    near_limit.note(Limit.COMMAND_SIZE, len(items), MAX_ITEMS)
+    if len(items) != MAX_ITEMS:  # a full batch comes from a client that splits its keys, and so doesn't grow
+        near_limit.note(Limit.COMMAND_SIZE, len(items), MAX_ITEMS)
     if not 1 <= len(items) <= MAX_ITEMS:
         raise HttpError(413 if items else 422, f"write 1 to {MAX_ITEMS} keys in one request, not {len(items)}")
     policy_of = write.replica.policy_of

@@ -49,6 +49,8 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
     assert "--peers=host:46747" in browser.text("#alone")
     assert browser.element("#picture").get_attribute("aria-label") == "This node, with no peers"
     assert browser.text("#identity") == "cars, version 1.2.3, running for 1 d 2 h"
+    assert browser.text("header #contents") == "12 keys, 12.5 % full"
+    assert browser.element("#search").get_attribute("placeholder") == "start of a key"
     assert facts(browser) == {
         "Lag, p50": "≤ 4 ms",
         "Lag, p99": "≤ 32 ms",
@@ -116,7 +118,8 @@ def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser,
     assert browser.texts("#prefix-rows td") == ["1", "896 KiB", "100 %", "1", "128 KiB", "0 %"]
     assert browser.texts("#largest-rows .problem > *") == ["queue:index", "896 KiB", "87.5 %", "no"]
     assert browser.text("#near-limits") == (
-        "Near a limit within the last hour: value_bytes at 87.5 %, connections at 90 %."
+        "Near a limit within the last hour: the size of a value at 87.5 % (split the value, or raise MAX_VALUE_BYTES); "
+        "the connections to a port at 90 % (make the clients' pools smaller, or raise MAX_CONNECTIONS)."
     )
     node.store.put(b"<b>", b"")
     browser.wait(lambda: "<b>" in browser.texts("#key-rows .key"), "the new key, whose row moves the button")

@@ -306,6 +306,12 @@ def test_bulk_write_warns_before_it_has_too_many_keys(api):
     assert "\nnearLimits=command_size:0.99\n" in outcome(api.get("/stats"))[1]
 
 
+@pytest.mark.parametrize(("keys", "status", "near"), [(1000, 200, ""), (1001, 413, "command_size:1.001")])
+def test_full_batch_is_not_near_its_limit(api, keys, status, near):
+    assert api.post("/map", {f"k{number}": {"value": ""} for number in range(keys)}).status == status
+    assert f"\nnearLimits={near}\n" in outcome(api.get("/stats"))[1]
+
+
 def test_peer_that_calls_the_client_port_is_told_of_the_peer_port(api):
     message = "this path is on the port for peers: name each node's PEER_PORT in PEERS, 46747 by default"
     assert outcome(api.post("/exchange", b"")) == (404, message)
