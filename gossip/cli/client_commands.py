@@ -139,10 +139,15 @@ def _read_value(argument: str) -> bytes:
 def run_delete(client: Client, args: Namespace) -> int:
     """Runs `gossipcar delete`: deletes the named keys, or all keys with a prefix."""
     by_prefix, by_keys = args.prefix is not None, bool(args.keys)
-    if by_prefix == by_keys or (by_prefix and args.wait):
-        raise WrongUsage("name the keys to delete, or their --prefix, which doesn't go with --wait")
+    if by_prefix == by_keys:
+        raise WrongUsage("name the keys to delete, or their --prefix")
     if by_prefix:
-        write(b"%d\n" % client.delete_prefix(args.prefix))
+        timeout = args.timeout if args.wait else None  # alone, it has no effect, so the node must not refuse it
+        try:
+            write(b"%d\n" % client.delete_prefix(args.prefix, wait=args.wait, wait_timeout=timeout))
+        except NotConfirmed as error:
+            write(b"%d\n" % error.result)
+            raise
         return DONE
     return _status(client.delete(*args.keys, wait=args.wait, wait_timeout=args.timeout))
 

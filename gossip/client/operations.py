@@ -191,18 +191,25 @@ class Operations:
             raise NotConfirmed(min(acks), result=found)
         return found
 
-    async def delete_prefix(self, prefix: str) -> int:
+    async def delete_prefix(
+        self, prefix: str, *, wait: int | str | None = None, wait_timeout: float | None = None
+    ) -> int:
         """Deletes all keys that start with `prefix`. Returns how many there were.
 
-        A key that is written at the same moment, here or at another node, may stay.
+        A key that is written at the same moment, here or at another node, may stay. `wait` and `wait_timeout` work as
+        for `delete`: each request has its own wait, and NotConfirmed is raised only after the last one.
 
         >>> client.put_many({"cart/1": "tea", "cart/2": "milk"}).created
         2
         >>> client.delete_prefix("cart/"), client.delete_prefix("cart/")
         (2, 0)
         """
-        pages = self._pages("DELETE", lambda page: int(page["deleted"]), prefix=prefix, limit=_DELETED_AT_ONCE)
-        return sum([deleted async for deleted in pages])
+        parameters = {"prefix": prefix, "limit": _DELETED_AT_ONCE, "wait": wait, "timeout": wait_timeout}
+        pages = [page async for page in self._pages("DELETE", lambda page: int(page["deleted"]), **parameters)]
+        deleted = sum(count for count, _ in pages)
+        if acks := [response.confirmed or 0 for _, response in pages if response.is_unacked]:
+            raise NotConfirmed(min(acks), result=deleted)
+        return deleted
 
     async def take(self, key: str, *, wait: int | str | None = None, wait_timeout: float | None = None) -> bytes | None:
         """Deletes a key and returns its value, or None if the key is absent. Use it for tokens that are valid once.
@@ -334,7 +341,7 @@ class Operations:
 
     async def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterates over the keys that start with `prefix`, sorted by their UTF-8 bytes. Fetches them page by page."""
-        async for keys in self._pages("GET", lambda page: list(page["keys"]), prefix=prefix):
+        async for keys, _ in self._pages("GET", lambda page: list(page["keys"]), prefix=prefix):
             for key in keys:
                 yield key
 
@@ -346,7 +353,7 @@ class Operations:
         >>> [(key, entry.value) for key, entry in client.entries("user/")]
         [('user/1', b'ann'), ('user/2', b'bob')]
         """
-        async for entries in self._pages("GET", _entries_of_page, prefix=prefix, values=1):
+        async for entries, _ in self._pages("GET", _entries_of_page, prefix=prefix, values=1):
             for key, entry in entries:
                 yield key, entry
 
@@ -415,13 +422,15 @@ class Operations:
             lambda counts: Imported(counts["imported"], counts["expired"], is_acked, counts.get("skipped", 0))
         )
 
-    async def _pages(self, method: str, convert: Callable[[Any], _T], **parameters: Any) -> AsyncIterator[_T]:
-        """Yields what `convert` makes of the JSON of each page of a paginated request to `/keys`."""
+    async def _pages(
+        self, method: str, convert: Callable[[Any], _T], **parameters: Any
+    ) -> AsyncIterator[tuple[_T, HttpResponse]]:
+        """Yields what `convert` makes of the JSON of each page of a request to `/keys`, with the response."""
         after = None
         while True:
             response = await self._request(method, "/keys", **parameters, after=after)
             content, after = response.json(lambda page: (convert(page), page["next"]))
-            yield content
+            yield content, response
             if after is None:
                 return
 

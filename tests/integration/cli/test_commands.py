@@ -66,9 +66,23 @@ def test_keys_with_a_prefix_are_deleted(run: Run) -> None:
     assert run("get", "cards") == (0, "1", "")
     empty = "gossipcar: say how the keys to delete begin: DELETE /keys?prefix=<text>\n"
     assert run("delete", "--prefix", "") == (4, "", empty)
-    usage = "gossipcar: name the keys to delete, or their --prefix, which doesn't go with --wait\n"
-    for wrong in ([], ["a", "--prefix", "a"], ["--prefix", "a", "--wait", "1"]):
+    usage = "gossipcar: name the keys to delete, or their --prefix\n"
+    for wrong in ([], ["a", "--prefix", "a"]):
         assert run("delete", *wrong) == (2, "", usage)
+
+
+def test_delete_by_prefix_waits_and_goes_on_after_too_few_acks(run: Run, monkeypatch) -> None:
+    monkeypatch.setattr("gossip.client.operations._DELETED_AT_ONCE", 1)
+    too_few = "gossipcar: written, but when the time was up 0 peers were known to hold it\n"
+    for options, expected in [
+        (["--wait=all"], (0, "2\n", "")),
+        (["--timeout=60"], (0, "2\n", "")),
+        (["--wait=1", "--timeout=0.05"], (1, "2\n", too_few)),
+    ]:
+        run("put", "paged/1", "")
+        run("put", "paged/2", "")
+        assert run("delete", "--prefix=paged/", *options) == expected
+        assert run("keys", "--prefix=paged/") == SILENT
 
 
 def test_take_prints_and_deletes_a_value(run: Run) -> None:
