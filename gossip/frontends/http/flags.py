@@ -10,7 +10,7 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from gossip.frontends.http.flag_types import BOOLEANS, PREFIX, explain_boolean
+from gossip.frontends.http.flag_types import BOOLEANS, PREFIX
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
@@ -53,8 +53,6 @@ class _Evaluation(NamedTuple):
 
     content: bytes
     etag: str
-    mistyped: list[tuple[bytes, bytes]]
-    """The mistyped flags, as (key, value)."""
 
 
 class _Snapshot(NamedTuple):
@@ -99,7 +97,6 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
             return _json_response(404, {"key": name, "errorCode": "FLAG_NOT_FOUND", "errorDetails": details})
-        services.mistyped_flags.note(key, entry.value or b"")
         if not request.may_block:
             return _json_response(200, _evaluate(key, entry))
         request.acquire_memory(max_json_bytes(entries=[(key, entry)]))
@@ -128,11 +125,9 @@ def evaluate_flags(services: ApiServices, request: Request) -> Response:
 
     try:
         _check_context(request)
-        content, etag, mistyped = request.read_within_budget(read, lambda result: len(result.content))
+        content, etag = request.read_within_budget(read, lambda result: len(result.content))
     except _EvaluationError as failure:
         return _json_response(400, failure.fields)
-    for key, value in mistyped:
-        services.mistyped_flags.note(key, value)
     headers: Headers = (("ETag", etag),)
     if matches_etag(etag, request.head.headers.get(b"if-none-match", b"")):
         return Response(304, headers=headers)
@@ -163,9 +158,8 @@ def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
             )
     near_limit.note(Limit.FLAGS_BYTES, size, MAX_FLAGS_BYTES)
     content = b'{"flags": [%b], "eventStreams": %b}\n' % (b", ".join(chunks), json.dumps(_STREAMS).encode())
-    mistyped = [(key, entry.value) for key, entry in flags if entry.value and explain_boolean(key, entry.value)]
     # The ETag is a hash of the content, so that it survives a restart of the node and a rewrite of the same value.
-    return _Evaluation(content, etag=f'"{hashlib.sha256(content).hexdigest()[:32]}"', mistyped=mistyped)
+    return _Evaluation(content, etag=f'"{hashlib.sha256(content).hexdigest()[:32]}"')
 
 
 class _FlagWatcher(Watcher):

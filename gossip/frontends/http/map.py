@@ -5,7 +5,7 @@
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from gossip.frontends.http.flag_types import PREFIX as FLAGS_PREFIX
+from gossip.frontends.http.flag_types import explain_boolean
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.formats.encoding import (
@@ -251,7 +251,7 @@ def write_value(services: ApiServices, request: Request) -> Response:
     refuse_marker(content_type)
     key = _path_key(request)
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
-    if key.startswith(FLAGS_PREFIX) and (problem := services.mistyped_flags.note(key, request.body)):
+    if problem := explain_boolean(key, request.body):
         return response.map_final(partial(with_warnings, [problem]))
     return response
 

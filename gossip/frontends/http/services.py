@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass, field
 
-from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.services import Services
@@ -15,5 +14,4 @@ class ApiServices(Services):
 
     events: EventEncoder
     streamer: Streamer
-    mistyped_flags: MistypedFlags
     ignored_input: IgnoredInput = field(default_factory=IgnoredInput)

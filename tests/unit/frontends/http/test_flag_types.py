@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api, seeds_in
@@ -12,9 +13,9 @@ PROBLEM = "the flag 'a' is the string False, not a boolean; write false"
 QUOTED_NUMBER = "the flag 'a' is a number, despite its quotes; remove them, or write a string like " + r'"\"1.10\""'
 
 
-def checked(api):
-    api.services.mistyped_flags.check()
-    return api.services.mistyped_flags.problems()
+def checked(flags):
+    flags.log_new()
+    return flags.problems()
 
 
 @pytest.mark.parametrize(
@@ -23,19 +24,21 @@ def checked(api):
 )
 def test_boolean_in_another_case_stays_a_string_and_its_writer_is_warned(value, word, meant):
     api = Api()
+    flags = MistypedFlags(api.store)
     response = api.put("/map/flags/a", value)
     problem = f"the flag 'a' is the string {word}, not a boolean; write {meant}"
     assert (response.status, dict(response.headers)["Warning"]) == (201, f'299 - "{problem}"')
-    assert api.services.mistyped_flags.problems() == [problem]
+    assert flags.problems() == [problem]
     assert json.loads(text_of(api.post("/ofrep/v1/evaluate/flags/a", b"{}")))["value"] == word
 
 
 @pytest.mark.parametrize("value", [b"false", b"off\n", b'"OFF"', b"NO", b"Office", b"1.10", b"", b"\xff\xfe\0"])
 def test_right_flag_and_other_key_get_no_warning(value):
     api = Api()
+    flags = MistypedFlags(api.store)
     for response in (api.put("/map/flags/a", value), api.put("/map/flagship", b"False")):
         assert "Warning" not in dict(response.headers)
-    assert checked(api) == []
+    assert checked(flags) == []
 
 
 @pytest.mark.parametrize(
@@ -43,42 +46,25 @@ def test_right_flag_and_other_key_get_no_warning(value):
 )
 def test_flag_of_any_writer_is_logged_once_and_named_until_it_is_repaired(caplog, repair):
     api = Api()
+    flags = MistypedFlags(api.store)
     for _ in range(2):
-        assert checked(api) == []
+        assert checked(flags) == []
         api.store.put(b"flags/a", b"False")
-        assert checked(api) == [PROBLEM]
-        api.post("/ofrep/v1/evaluate/flags/a", b"{}")
+        assert checked(flags) == [PROBLEM]
+        flags.log_new()
         repair(api)
-        assert api.services.mistyped_flags.problems() == []
+        assert flags.problems() == []
     assert [(record.message, record.problem) for record in caplog.records] == [("input ignored", PROBLEM)] * 2
-
-
-@pytest.mark.parametrize("path", ["/ofrep/v1/evaluate/flags", "/ofrep/v1/evaluate/flags/a"])
-def test_evaluation_names_a_flag_that_the_scan_has_not_reached(path):
-    api = Api()
-    api.store.put(b"flags/a", b"False")
-    api.post(path, b"{}")
-    assert api.services.mistyped_flags.problems() == [PROBLEM]
-
-
-def test_scan_takes_small_steps_and_rests_while_the_map_is_unchanged(monkeypatch):
-    monkeypatch.setattr("gossip.frontends.http.flag_types._KEYS_PER_SECOND", 2)
-    api = Api()
-    api.post("/map", {f"flags/{number}": {"value": "On"} for number in range(8)})
-    counts = [len(checked(api)) for _ in range(9)]
-    assert counts[0] <= 2
-    assert counts[-1] == 8
-    monkeypatch.setattr(api.store, "scan", None)
-    assert len(checked(api)) == 8
 
 
 def test_ten_flags_are_named_at_a_time():
     api = Api()
+    flags = MistypedFlags(api.store)
     api.post("/map", {f"flags/{number}": {"value": "On"} for number in range(12)})
-    named = checked(api)
+    named = checked(flags)
     for problem in named:
         api.put("/map/flags/" + problem.split("'")[1], b"on")
-    assert (len(named), len(checked(api))) == (10, 2)
+    assert (len(named), len(checked(flags))) == (10, 2)
 
 
 @pytest.mark.parametrize(
