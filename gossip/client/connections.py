@@ -87,8 +87,9 @@ class Connections:
         self._connect = connect
         self.sleep = sleep
         self._semaphore = semaphore
-        if url is None:
-            url = redirects.chosen_url()
+        # A usual port is the developer's own node, as when the application loads its `.env` during a test.
+        if url is None and (chosen := redirects.chosen_url()) and not _has_usual_port(chosen):
+            url = chosen
         self._follows_redirects = url is None
         if url is None:
             url = redirects.usual_url()
@@ -290,6 +291,10 @@ class Connections:
 
 def _join(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def _has_usual_port(url: str) -> bool:
+    return _parse_url(url)[1] in (port for _, port in map(_parse_url, DEFAULT_URLS))
 
 
 def _parse_url(url: str) -> tuple[str, int]:

@@ -5,7 +5,7 @@ streams and mirrors move to the other node by their usual recovery.
 """
 
 import os
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 from weakref import ref
@@ -20,8 +20,6 @@ class Redirect(NamedTuple):
     url: str
     usual_url: str | None
     """GOSSIPCAR_URL outside the fixtures."""
-    private_urls: Container[str]
-    """The URLs of all running private nodes."""
 
     @property
     def has_ended(self) -> bool:
@@ -47,9 +45,9 @@ def usual_url() -> str | None:
 
 
 def chosen_url() -> str | None:
-    """Returns GOSSIPCAR_URL if a test has set it to another private node than the redirect's, or else None."""
+    """Returns GOSSIPCAR_URL if a test has set it to a new value, as for a stub; otherwise None."""
     redirect, url = current(), os.environ.get("GOSSIPCAR_URL", "")
-    return url if redirect and url != redirect.url and url in redirect.private_urls else None
+    return url if redirect and url not in ("", redirect.url, redirect.usual_url) else None
 
 
 def break_at_next_change(stream: Stream, opened_under: Redirect | None) -> None:
@@ -61,10 +59,10 @@ def break_at_next_change(stream: Stream, opened_under: Redirect | None) -> None:
 
 
 @contextmanager
-def redirected(url: str, private_urls: Container[str]) -> Iterator[None]:
+def redirected(url: str) -> Iterator[None]:
     """Redirects clients to `url` during a `with` block."""
     outer = _redirects
-    _change_to((Redirect(url, usual_url(), private_urls), *outer))
+    _change_to((Redirect(url, usual_url()), *outer))
     try:
         yield
     finally:

@@ -43,9 +43,6 @@ _ENVIRONMENT = ("PATH", "LD_LIBRARY_PATH", "SYSTEMROOT")
 that the test's environment cannot change the node's settings."""
 _START_SECONDS = 30.0
 
-_private_urls: set[str] = set()
-"""The URLs of the running private nodes."""
-
 
 class _UrlAndClient(NamedTuple):
     url: str
@@ -74,11 +71,7 @@ def running_node(*flags: str) -> Iterator[PrivateNode]:
     RuntimeError if the node doesn't start.
     """
     with _running_process(*flags) as urls, Client(urls["clients"]) as client:
-        _private_urls.add(urls["clients"])
-        try:
-            yield PrivateNode(urls["clients"], client, redis_url=urls.get("redis", ""))
-        finally:
-            _private_urls.discard(urls["clients"])
+        yield PrivateNode(urls["clients"], client, redis_url=urls.get("redis", ""))
 
 
 @contextmanager
@@ -175,7 +168,7 @@ else:
     def _as_default(node: PrivateNode) -> Iterator[None]:
         """Sends the clients without an explicit URL to a node, in this process and in new subprocesses."""
         # Not the fixture `monkeypatch`, whose changes a test may undo.
-        with redirected(node.url, _private_urls), pytest.MonkeyPatch.context() as patch:
+        with redirected(node.url), pytest.MonkeyPatch.context() as patch:
             patch.setenv("GOSSIPCAR_URL", node.url)
             yield
 
@@ -183,5 +176,12 @@ else:
     def _gossipcar_first(request: pytest.FixtureRequest) -> None:
         """Starts a test's private nodes before its other fixtures, whose setup and cleanup may use a client, too."""
         for name in ("gossipcar", "gossipcar_cluster"):  # with both, clients reach the cluster
-            if name in request.fixturenames:
+            if name in request.fixturenames and _is_ours(name, request):
                 request.getfixturevalue(name)
+
+    def _is_ours(name: str, request: pytest.FixtureRequest) -> bool:
+        """Returns False if the application has its own fixture of this name, which must keep its place in the order."""
+        try:  # pytest has no public way to ask
+            return bool(request.node._fixtureinfo.name2fixturedefs[name][-1].func.__module__ == __name__)
+        except (AttributeError, LookupError):
+            return False

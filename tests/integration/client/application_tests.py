@@ -14,8 +14,9 @@ from uuid import uuid4
 
 import pytest
 
-from gossip.client import AsyncClient, Client, connections
+from gossip.client import AsyncClient, Client, NotReachable, connections
 from tests.support.nodes import ROOT, wait_until
+from tests.support.ports import free_ports
 
 DEVELOPERS_URL = os.environ["GOSSIPCAR_URL"]
 OPTIONS = {"timeout": 10, "token": Path(os.environ["GOSSIPCAR_TOKEN_FILE"]).read_text()}
@@ -65,7 +66,7 @@ def test_clients_streams_and_subprocesses_move_to_the_private_node(empty_carts, 
     client.keep("presence/never-closed", "online", ttl=0.3)
 
 
-def test_clients_move_again_and_the_variable_can_only_choose_a_private_node(monkeypatch, gossipcar_cluster):
+def test_clients_move_again_and_a_test_can_choose_any_address_but_the_developers(monkeypatch, gossipcar_cluster):
     first, second, _ = (node.client for node in gossipcar_cluster)
     first.put("cart/second", "rice")
     assert read_by_each("cart/second") == {b"rice"}
@@ -74,8 +75,25 @@ def test_clients_move_again_and_the_variable_can_only_choose_a_private_node(monk
 
     monkeypatch.setenv("GOSSIPCAR_URL", gossipcar_cluster[1].url)
     assert node_id(Client(**OPTIONS)) == node_id(second)
-    monkeypatch.setenv("GOSSIPCAR_URL", DEVELOPERS_URL)  # as an application does that loads its `.env`
-    assert read_by_each("cart/second") == {b"rice"}
+    monkeypatch.setenv("GOSSIPCAR_URL", f"http://127.0.0.1:{free_ports(1)[0]}")
+    with pytest.raises(NotReachable):
+        Client(**OPTIONS).get("cart/second")
+    for url in (DEVELOPERS_URL, f"{DEVELOPERS_URL}/"):  # as an application does that loads its `.env`
+        monkeypatch.setenv("GOSSIPCAR_URL", url)
+        assert read_by_each("cart/second") == {b"rice"}
+
+
+class TestOwnFixtureOfTheSameName:
+    @pytest.fixture(autouse=True)
+    def settings(self, monkeypatch):
+        monkeypatch.setenv("COLOUR", "blue")
+
+    @pytest.fixture
+    def gossipcar(self):
+        return os.environ.get("COLOUR")
+
+    def test_it_keeps_its_place_in_the_order(self, gossipcar):
+        assert gossipcar == "blue"
 
 
 def test_clients_return_to_the_developers_node():

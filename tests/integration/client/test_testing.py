@@ -62,4 +62,4 @@ def test_fixtures_keep_an_applications_tests_away_from_the_developers_node(tmp_p
         environ = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
         done = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=False)
         assert [*client.keys("cart/")] == ["cart/real"]
-        assert "= 4 passed" in done.stdout, done.stdout + done.stderr
+        assert "= 5 passed" in done.stdout, done.stdout + done.stderr

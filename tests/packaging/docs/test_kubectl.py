@@ -222,7 +222,8 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
     wait_until(lambda: all(node.is_ready() for node in nodes) and are_in_sync(nodes))
 
     # Test it.
-    gossipcar.client.put("flags/beta", "on")
+    with Client() as client:
+        client.put("flags/beta", "on")
     assert beta_at(gossipcar, *nodes) == [True, None, None, None]
 
     # Ship it.
