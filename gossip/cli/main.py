@@ -300,7 +300,7 @@ def _parser(with_node_settings: bool) -> _Parser:
         "max",
         metavar="MAX",
         type=int,
-        help="number of requests allowed in each window; 1 can refuse a client that keeps the limit, so for that, "
+        help="number of requests allowed in each window; 1 can refuse a client that keeps the limit; instead, "
         "use put --if-absent --ttl SECONDS --wait all",
     )
     limit.add_argument("per", metavar="SECONDS", type=int, help="length of the window")

@@ -71,7 +71,7 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
-    mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *_find_unlikely_prefixes(settings)]
+    mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *find_unlikely_prefixes(settings)]
     open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
     return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
 
@@ -94,7 +94,7 @@ def _find_confused_addresses(settings: Settings) -> Iterator[str]:
             yield f"PEERS has the port {port}, which is for {protocols[port]} clients: list each node's PEER_PORT"
 
 
-def _find_unlikely_prefixes(settings: Settings) -> Iterator[str]:
+def find_unlikely_prefixes(settings: Settings) -> Iterator[str]:
     """Yields a warning for each of CACHE_PREFIXES that looks like a switch, a number or a URL, as keys seldom do."""
     for prefix in settings.cache_prefixes:
         word = prefix.lower()
@@ -109,7 +109,7 @@ def _find_unlikely_prefixes(settings: Settings) -> Iterator[str]:
         else:
             continue
         shown = "a URL" if url else repr(prefix)  # a URL may have a password
-        yield f"CACHE_PREFIXES takes {shown} for a key prefix, and a cache with other keys is never evicted: {advice}"
+        yield f"CACHE_PREFIXES treats {shown} as a key prefix, so a cache with other keys is never evicted: {advice}"
 
 
 def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """Converts the values that clients wrote under another eviction policy (`policy.py`), in the background.
 
-There are two conversions: to and from `allkeys-lru`, and the protection of values outside CACHE_PREFIXES. When the
-second may run is for `protection.py` to say.
+There are two conversions: to and from `allkeys-lru`, and the protection of values outside CACHE_PREFIXES.
+`protection.py` decides when the protection may run.
 
 Nodes can't just read old entries by the new policy: nodes that differ would evict different entries, and an old value
 would be below the eviction watermark at once. So a conversion is a replicated revision, and counts as a use.

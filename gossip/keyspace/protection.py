@@ -6,13 +6,14 @@ cache, which a misspelt prefix leaves outside the prefixes. So it protects the v
 - No room: together with the other unevictable values, they would leave less than a quarter of the map.
 - A memcached port, at any node: its clients' values must stay evictable, and can look like sessions.
 - A peer's cache: a peer has a further prefix or `allkeys-lru`, so it means some of these values to be evictable.
-
-A peer without CACHE_PREFIXES is no obstacle, so protection begins with the first pod of a rollout.
+- Doubtful prefixes: no key has had them, and either they look like a mistake, or a peer still lacks the setting. So an
+  undone rollout of a misspelt prefix protects nothing. With a right prefix, protection begins at the first new pod.
 """
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
 
+from gossip.config.setting_warnings import find_unlikely_prefixes
 from gossip.config.settings import Settings
 from gossip.config.shared_settings import shared_values_in
 from gossip.keyspace.policy import ALLKEYS_LRU
@@ -21,14 +22,15 @@ from gossip.store.store import Store
 MAX_PROTECTED_FILL = 3 / 4
 
 _NO_ROOM = (
-    f"with them, values that can't be evicted would take over {MAX_PROTECTED_FILL:.0%} of the map: add the prefix of "
+    f"protecting them would make over {MAX_PROTECTED_FILL:.0%} of the map unevictable: add the prefix of "
     "any cache among them, delete keys, or raise MAX_STORE_BYTES"
 )
 _MEMCACHED = (
-    "a node has MEMCACHED_PORT, whose clients' values look the same: close that port on all nodes, or run EXPIRE on "
-    "each Redis session"
+    "a node has MEMCACHED_PORT, whose clients' values look the same: close that port on all nodes, or add their "
+    "prefix to CACHE_PREFIXES and run EXPIRE on each Redis session"
 )
 _OTHER_CACHE = "a peer has other CACHE_PREFIXES, or allkeys-lru: finish the rollout, or give all nodes the same value"
+_DOUBTFUL = "no key has had one of the prefixes yet: check their spelling, and finish the rollout"
 _UNKNOWN_PEER = "a peer doesn't answer, or is older than 0.9: finish the rollout, or check the peers"
 
 log = logging.getLogger("gossipcar.policy")
@@ -43,12 +45,12 @@ class Protection:
         self._settings = settings
         self._ask_peers = ask_peers
         self._obstacle = ""
+        self._serves_only_memcached = settings.memcached_port is not None and settings.redis_port is None
 
     @property
     def is_needed(self) -> bool:
         """Whether the store has unprotected values. Without a Redis port, they are taken for the memcached port's."""
-        serves_only_memcached = self._settings.memcached_port is not None and self._settings.redis_port is None
-        return self._store.census.unprotected_count > 0 and not serves_only_memcached
+        return self._store.census.unprotected_count > 0 and not self._serves_only_memcached
 
     def has_room(self) -> bool:
         """Returns whether a quarter of the map would be left for the cache and for new sessions."""
@@ -66,18 +68,28 @@ class Protection:
 
     @property
     def warning(self) -> str:
-        """A sentence with the number of unprotected values, and any obstacle; empty if there are no such values."""
-        if not self.is_needed:
+        """A sentence about the unprotected values and any obstacle, or else about evicted ones; empty without both."""
+        census, values = self._store.census, "of the values with a TTL outside CACHE_PREFIXES"
+        if self._serves_only_memcached or not (census.unprotected_count or census.evicted_unprotected):
             return ""
-        count = self._store.census.unprotected_count
-        found = f"a full map can still evict {count:,} of the values with a TTL outside CACHE_PREFIXES"
-        return f"{found}, because {self._obstacle}" if self._obstacle else f"{found}; the nodes are protecting them"
+        if not census.unprotected_count:
+            return (
+                f"this node has evicted {census.evicted_unprotected:,} {values} before their protection, so idle users "
+                "may have been logged out; if an old cache lies outside the prefixes, delete its keys"
+            )
+        found = f"a full map can still evict {census.unprotected_count:,} {values}"
+        if self._obstacle:
+            return f"{found}, because {self._obstacle}"
+        return f"{found}; the nodes protect them in the background, as long as a majority of the pods answers"
 
     def _find_obstacle(self) -> str:
         if self._settings.memcached_port is not None:
             return _MEMCACHED
         if not self.has_room():
             return _NO_ROOM
+        is_unproven = not self._store.census.has_seen_cache_key
+        if is_unproven and any(find_unlikely_prefixes(self._settings)):
+            return _DOUBTFUL
         for theirs in map(shared_values_in, self._ask_peers()):
             if not theirs:
                 return _UNKNOWN_PEER
@@ -87,4 +99,6 @@ class Protection:
             are_cache_here = all(prefix.startswith(self._settings.cache_prefixes) for prefix in prefixes)
             if not are_cache_here or theirs.get("EVICTION_POLICY") == ALLKEYS_LRU.name:
                 return _OTHER_CACHE
+            if is_unproven and not prefixes:
+                return _DOUBTFUL
         return ""

@@ -7,8 +7,9 @@ Invariants:
   it had been made right after the commands.
 - Replay: increments and TTL changes are replayed on the store as operations, not stored as values. So
   increments stay shards, lose no concurrent increment, and undo no concurrent delete.
-- Only blind writes are dropped: a full store drops a write (`Keyspace.overwrite`) only if it was its command's first
-  use of the key. A command that has read the key before may be taking a lock or counting, so it is refused.
+- Only blind writes are dropped: a full store drops a write (`Keyspace.overwrite`) only if its command reads no key.
+  Any other command may be taking a lock or counting, so it is refused. Like an eviction, the drop follows the
+  commands, so its tombstone has a later timestamp.
 - Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
@@ -97,8 +98,9 @@ class Draft:
         """The keys that the current command has used although the snapshot lacked them."""
         self.only_deleted_keys: dict[bytes, None] = {}
         """The keys that the current command has deleted, and has not used in any other way."""
-        self._droppable_keys: list[bytes] = []
-        """The keys whose first use by the current command was `write_droppable`."""
+        self._droppable_keys: set[bytes] = set()
+        """The keys that the current command has passed to `write_droppable`."""
+        self._command_has_read = False
         self._read_keys = 0
         """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
@@ -140,7 +142,12 @@ class Draft:
 
     def get(self, key: bytes) -> Entry | None:
         """Returns the key's entry, with the draft's changes; None if the key has no value."""
+        self._command_has_read = True
         return self._use(key).entry
+
+    def note_listing(self) -> None:
+        """Notes that the current command lists keys, which is a read."""
+        self._command_has_read = True
 
     def changed_keys(self) -> list[bytes]:
         """Returns the keys that the commands have changed, in any way."""
@@ -184,14 +191,11 @@ class Draft:
         return entry, state.entry is None
 
     def write_droppable(self, key: bytes, value: bytes, attributes: bytes) -> None:
-        """Writes a value that is dropped if the store lacks room, unless the command has used the key before."""
-        if key in self._before:
-            self.write(key, value, attributes, condition=None)
-            return
-        self._droppable_keys.append(key)
+        """Writes a value that `fit_into_store` may drop."""
+        self._droppable_keys.add(key)
         try:
             self.write(key, value, attributes, condition=None)
-        except StoreFull:
+        except StoreFull:  # the draft must not even hold the value
             self._drop(key)
 
     def _drop(self, key: bytes) -> None:
@@ -230,6 +234,7 @@ class Draft:
         accepts: Callable[[int], bool] | None,
     ) -> int:
         """Adds to a counter, and returns its new total. Raises ConditionFailed, NotAnInteger or OutOfRange."""
+        self._command_has_read = True
         state = self._use(key, condition)
         number = integer_of(state.entry.value or b"") if state.entry else 0
         if number is None:
@@ -248,6 +253,8 @@ class Draft:
 
     def change_attributes(self, key: bytes, change: _ChangeAttributes, condition: Condition | None) -> Entry | None:
         """Gives the key's value the attributes that `change` returns. Returns the new entry; None without a value."""
+        # The result shows whether the key exists, which a command knows of its own writes.
+        self._command_has_read |= key not in self._droppable_keys
         state = self._use(key, condition)
         if state.entry is None:
             return None
@@ -281,7 +288,7 @@ class Draft:
         """
         self._seed, self._rng, self.command_work = seed, None, 0
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
-        self._droppable_keys = []
+        self._droppable_keys, self._command_has_read = set(), False
 
     @property
     def rng(self) -> random.Random:
@@ -338,16 +345,15 @@ class Draft:
         return any(self._keys[key].item and self.is_overtaken(key) for key in self._before)
 
     def fit_into_store(self) -> None:
-        """Raises StoreFull if the current command has written, and the store can't take the draft's changes now.
-
-        Drops the command's droppable writes instead, if that is enough.
-        """
+        """Drops the current command's blind writes if the draft doesn't fit. Raises StoreFull if it still doesn't."""
         if not self.command_has_written:
             return
+        if self._command_has_read and any(self._keys[key].is_dropped for key in self._droppable_keys):
+            raise StoreFull
         try:
             self._check_capacity()
         except StoreFull:
-            if not self._droppable_keys:
+            if self._command_has_read or not self._droppable_keys:
                 raise
             for key in self._droppable_keys:
                 self._drop(key)

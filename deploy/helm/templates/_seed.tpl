@@ -12,6 +12,12 @@
   {{- $reason := $parsed.Error | default "it is no JSON object" -}}
   {{- fail (printf `gossipcar.seedFile=%s cannot be used: %s; write JSON in UTF-8, such as {"a": "off"}` . $reason) -}}
 {{- end -}}
+{{- range $key, $entry := $parsed.seeds -}}
+  {{- if and (kindIs "map" $entry) (not (include "gossipcar.hasValue" $entry)) -}}
+    {{- $advice := `write whole keys, such as {"flags/a": "off"}, and an object as a string` -}}
+    {{- fail (printf `in gossipcar.seedFile, %q is an object without a string as its "value": %s` $key $advice) -}}
+  {{- end -}}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -19,4 +25,11 @@ metadata:
 data:
   seed.json: {{ quote $text }}
 {{- end }}
+{{- end }}
+
+{{/* Not empty if an object in the seed file is an entry with a value, and so no nested JSON. */}}
+{{- define "gossipcar.hasValue" -}}
+{{- range $name, $field := . -}}
+  {{- if and (has (lower $name) (list "value" "base64")) (kindIs "string" $field) }}yes{{ end -}}
+{{- end -}}
 {{- end }}

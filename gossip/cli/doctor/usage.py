@@ -58,8 +58,8 @@ def _check_prefixes_match(client: Client, prefixes: Iterable[str], fill: float) 
         if not any(client.keys(prefix)):
             yield finding(
                 "CACHE_PREFIXES",
-                f"no key begins with {_quote(prefix)}: unless that cache is empty, correct the prefix by those under "
-                "`usage`, because a cache outside the prefixes is never evicted",
+                f"no key begins with {_quote(prefix)}: unless that cache is empty, compare the prefix with the `usage` "
+                "lines, because a cache outside the prefixes is never evicted",
             )
 
 

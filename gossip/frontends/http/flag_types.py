@@ -3,9 +3,11 @@
 Invariant: a warning shows no value but a spelling of the four boolean words.
 """
 
+import logging
+
 from gossip.frontends.http.formats.json_input import parse_json
 from gossip.frontends.http.formats.text import to_utf8
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, log_problem, shown
+from gossip.frontends.http.ignored_input import MAX_WARNINGS, shown
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 
@@ -22,6 +24,8 @@ _MAX_LENGTH = 64
 
 _MAX_REMEMBERED = 1_000
 """The most mistyped flags that a node remembers. It misses further ones."""
+
+log = logging.getLogger("gossipcar.serving")
 
 
 def explain_boolean(key: bytes, value: bytes) -> str:
@@ -45,7 +49,7 @@ def explain_quoted_number(key: bytes, value: bytes) -> str:
         is_number = type(parse_json(value)) in (int, float)
     except ValueError:
         return ""
-    advice = r'remove them, or write a string like "\"1.10\""'
+    advice = r'for a number, remove them; for text, write it like "\"1.10\""'
     return f"{_subject(key)} is a number, despite its quotes; {advice}" if is_number else ""
 
 
@@ -82,4 +86,4 @@ class MistypedFlags:
         before, self._logged = self._logged, self.problems()
         for problem in self._logged:
             if problem not in before:
-                log_problem(problem)
+                log.warning("flag has the wrong type", extra={"problem": problem})

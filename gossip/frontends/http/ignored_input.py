@@ -45,11 +45,6 @@ def with_warnings(problems: Sequence[str], response: Response) -> Response:
     return response._replace(headers=(*response.headers, *(("Warning", f'299 - "{text}"') for text in problems)))
 
 
-def log_problem(text: str) -> None:
-    """Logs a warning about input that has not the effect that its sender meant."""
-    log.warning("input ignored", extra={"problem": text})
-
-
 class IgnoredInput:
     """The parameters and fields that a node has ignored within the last hour. Thread-safe."""
 
@@ -69,7 +64,7 @@ class IgnoredInput:
                 if len(self._last_seen) > _MAX_REMEMBERED:
                     del self._last_seen[next(iter(self._last_seen))]
             if before is None or now - before > REMEMBER_SECONDS:
-                log_problem(text)
+                log.warning("input ignored", extra={"problem": text})
 
     def recent(self) -> list[str]:
         """Returns the problems with their places, sorted."""

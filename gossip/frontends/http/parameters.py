@@ -114,7 +114,7 @@ RATE_LIMIT = (
     Parameter(
         "max",
         {**COUNT, "minimum": 1, "maximum": 10**15 - 1},
-        "requests allowed in each window; 1 can refuse a client that keeps the limit, so for that, "
+        "requests allowed in each window; 1 can refuse a client that keeps the limit; instead, "
         "use PUT with `If-None-Match: *`, `ttl` and `wait=all`",
         required=True,
     ),

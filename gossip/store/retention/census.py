@@ -22,14 +22,16 @@ MAX_LISTED_KEYS = 10_000
 
 
 class CacheCensus:
-    """The tags and the unprotected values of a store. The store's lock guards all but reading a number."""
+    """The tags and the unprotected values of a store. Hold the store's lock, except to read a count."""
 
     def __init__(self, lru: LruIndex, cache_prefixes: tuple[bytes, ...]) -> None:
         self._lru = lru
         self._prefixes = cache_prefixes
         self._tag_memory = 0
-        self.evicted_tags = 0
-        """Number of tags evicted since the start."""
+        self.has_seen_cache_key = False
+        """Whether any cache entry has had one of the prefixes."""
+        self.evicted_tags = self.evicted_unprotected = 0
+        """Numbers of tags and of unprotected values evicted since the start."""
         self.unprotected_count = self.unprotected_size = 0
         """Number and bytes of the unprotected values."""
         self._unprotected_keys: set[bytes] = set()
@@ -39,6 +41,7 @@ class CacheCensus:
     ) -> None:
         """Updates the counts for a key whose entry has changed. Call it after `LruIndex.on_change`."""
         if key.startswith(self._prefixes):
+            self.has_seen_cache_key = True
             # Each fill and each eviction comes here. Comparing lengths first spares strings all further calls.
             if old and len(old.attributes) >= MIN_TYPED_BYTES and old_use and self._is_tag(key, old):
                 self._tag_memory -= entry_size(key, old) + ENTRY_OVERHEAD
@@ -67,9 +70,11 @@ class CacheCensus:
         return tags_fit and self._is_tag(key, entry)
 
     def on_eviction(self, key: bytes, entry: Entry) -> None:
-        """Counts a cache entry that is about to be evicted, if it is a tag."""
+        """Counts a cache entry that is about to be evicted, if it is a tag or an unprotected value."""
         if self._tag_memory and self._is_tag(key, entry):
             self.evicted_tags += 1
+        elif self.unprotected_count and not key.startswith(self._prefixes) and is_protectable(entry):
+            self.evicted_unprotected += 1
 
     @property
     def tag_warning(self) -> str:

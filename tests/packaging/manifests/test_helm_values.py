@@ -114,11 +114,13 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
         ("cachePrefixes: [a], env: {CACHE_PREFIXES: b}", "gossipcar.env.CACHE_PREFIXES are both set"),
         ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),
         ("seedFile: flags.json", "seedFile=flags.json cannot be used: invalid character '}'"),
+        ("seedFile: nested.json", '"flags" is an object without a string as its "value"'),
         ("seedFile: flags.json, env: {SEED_FILE: /a}", "gossipcar.env.SEED_FILE are both set"),
     ],
 )
 def test_mistake_in_the_values_is_named(tmp_path, values, message):
     (tmp_path / "flags.json").write_text('{"a": 1,}')
+    (tmp_path / "nested.json").write_text('{"a": {"Value": "1"}, "b": {"base64": ""}, "flags": {"pay": false}}')
     with pytest.raises(AssertionError, match=re.escape(message)):
         helm("template", write_chart(tmp_path, values=f"gossipcar: {{{values}}}"))
 

@@ -85,7 +85,7 @@ def full(size):
         ("INCR hits; PSETEX cache/k 60000 PAGE", "+OK", 1),
         ("MSET cache/k PAGE cache/new 1 session ann; MGET cache/new session", [None, b"ann"], 2),
         ("MULTI; MSET cache/k PAGE cache/new 1; EXPIRE cache/k 60; EXEC", ["+OK", 1], 2),
-        ("MULTI; SETEX cache/k 60 PAGE; SADD cache/tag k; EXEC", ["+OK", 1], 1),
+        ("MULTI; DEL cache/k; SETEX cache/k 60 PAGE; EXEC", [1, "+OK"], 1),
         pytest.param("EVAL return(redis.call('SET',KEYS[1],ARGV[1])) 1 cache/k PAGE", "+OK", 1, marks=needs_lupa),
         *(
             pytest.param("MSET cache/k 1" + "".join(f" cache/{n} PAGE" for n in range(more)), "+OK", 1 + more, id=id)
@@ -116,12 +116,17 @@ def test_locks_counters_and_other_keys_are_refused_and_change_nothing(size, wait
             "WATCH cache/k; MULTI; SET cache/k PAGE; EXEC",
             "MULTI; GET cache/k; SET cache/k PAGE; EXEC",
             "EVAL return(redis.call('GET',KEYS[1])or(redis.call('SET',KEYS[1],ARGV[1]))) 1 cache/new PAGE",
+            "MULTI; SET cache/writer PAGE; EXISTS cache/reader; EXEC",
+            "MULTI; SET cache/holder/1 PAGE; KEYS cache/holder/*; EXEC",
+            "MULTI; PEXPIRE cache/new 60; SET cache/new PAGE; EXEC",
+            "MULTI; MSET cache/k PAGE cache/n 0; INCR cache/n; EXEC",
+            "MULTI; GET cache/0; MSET" + "".join(f" cache/{n} PAGE" for n in range(60)) + "; EXEC",
             "MSET cache/k new session PAGE",
             "SETEX session 60 PAGE",
         ):
             assert str(ask(pod, commands)).startswith("-OOM "), commands
     assert (cluster.values(b"cache/k"), cluster.values(b"cache/lock")) == ([b"old"] * size, [b"ann"] * size)
-    assert 'gossipcar_writes_refused_total{protocol="redis"} 11\n' in metrics(cluster.first)
+    assert 'gossipcar_writes_refused_total{protocol="redis"} 16\n' in metrics(cluster.first)
 
 
 @pytest.mark.parametrize("protocol", sorted({*PROTOCOLS} - {"redis"}))

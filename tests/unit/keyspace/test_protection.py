@@ -83,7 +83,7 @@ def test_old_cache_outside_a_misspelt_prefix_gives_way_to_logins():
     for hour in range(3):
         nodes.tick(5)
         assert write(nodes.first, f"{hour}/", 30) == {"+OK"}
-    assert "would take over 75% of the map" in nodes.protections[0].warning
+    assert "would make over 75% of the map" in nodes.protections[0].warning
 
 
 @pytest.mark.parametrize(
@@ -92,18 +92,36 @@ def test_old_cache_outside_a_misspelt_prefix_gives_way_to_logins():
         (stats_of({"MEMCACHED_PORT": "11211"}), "a node has MEMCACHED_PORT"),
         (stats_of({"CACHE_PREFIXES": "other/,old/"}), "a peer has other CACHE_PREFIXES"),
         (stats_of({"EVICTION_POLICY": "allkeys-lru"}), "or allkeys-lru"),
+        (stats_of({}), "no key has had one of the prefixes yet"),
         ({}, "a peer doesn't answer"),
     ],
 )
 def test_values_stay_evictable_while_a_peer_may_mean_them_as_a_cache(peer, obstacle):
     nodes = after_rollout(2)
-    nodes.peer_stats = [stats_of({}), stats_of({"CACHE_PREFIXES": "other/pages/"}), peer]
+    nodes.peer_stats = [stats_of({"CACHE_PREFIXES": "other/pages/"}), peer]
     nodes.tick(5)
     assert evictable_counts(nodes) == [2] * 3
     assert obstacle in nodes.protections[0].warning
     nodes.peer_stats.pop()
     nodes.tick(5)
     assert evictable_counts(nodes) == [0] * 3
+
+
+@pytest.mark.parametrize(("prefix", "peers_prefix"), [("off", "off"), ("other/", "")])
+def test_doubtful_prefix_protects_nothing_until_a_key_has_it(prefix, peers_prefix):
+    nodes = after_rollout(2, CACHE_PREFIXES=prefix)
+    nodes.peer_stats = [stats_of({"CACHE_PREFIXES": peers_prefix})]
+    nodes.tick(5)
+    assert nodes.evictable(b"old/0") == [True] * 3
+    write(nodes.first, prefix, 1)
+    nodes.tick(5)
+    assert nodes.evictable(b"old/0") == [False] * 3
+
+
+def test_node_says_so_if_eviction_was_faster_than_the_protection():
+    nodes = after_rollout(20, StoreLimits(store_bytes=100_000))
+    write(nodes.first, "other/", 150)
+    assert nodes.protections[0].warning.startswith("this node has evicted 20 of the values with a TTL")
 
 
 @pytest.mark.parametrize(("redis_port", "warns"), [("6379", True), ("", False)])

@@ -10,7 +10,9 @@ from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api, seeds_in
 
 PROBLEM = "the flag 'a' is the string False, not a boolean; write false"
-QUOTED_NUMBER = "the flag 'a' is a number, despite its quotes; remove them, or write a string like " + r'"\"1.10\""'
+QUOTED_NUMBER = (
+    "the flag 'a' is a number, despite its quotes; for a number, remove them; for text, write it like " + r'"\"1.10\""'
+)
 
 
 def checked(flags):
@@ -54,7 +56,7 @@ def test_flag_of_any_writer_is_logged_once_and_named_until_it_is_repaired(caplog
         flags.log_new()
         repair(api)
         assert flags.problems() == []
-    assert [(record.message, record.problem) for record in caplog.records] == [("input ignored", PROBLEM)] * 2
+    assert [(record.message, record.problem) for record in caplog.records] == [("flag has the wrong type", PROBLEM)] * 2
 
 
 def test_ten_flags_are_named_at_a_time():
