@@ -23,7 +23,7 @@ from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec, transport
 from gossip.sync.wire.codec import ENTRY_BYTES
 from gossip.sync.wire.messages import Message
-from tests.support.fakes import make_anti_entropy
+from tests.support.fakes import make_protocol
 
 NOISE = random.Random(1).randbytes(2**20)
 """Random bytes from which values are cut, so that compression cannot shrink the values."""
@@ -135,7 +135,7 @@ class Pair:
         server.start()
         self._address = Address("127.0.0.1", server.port)
         self._post = transport.Transport(2**24).post
-        self._exchange = make_anti_entropy(self._local, "gossipcar")
+        self._exchange = make_protocol(self._local, "gossipcar")
 
     def close(self) -> None:
         self._node.stop()

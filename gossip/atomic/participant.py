@@ -24,7 +24,7 @@ from gossip.atomic.turns import Turns
 from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
-from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.messages import DeltaCommit
 
 MAX_ISOLATED_ENTRIES = 1_000
@@ -42,7 +42,7 @@ class Participant:
         store: Store,
         reservations: Reservations,
         turns: Turns,
-        anti_entropy: AntiEntropy,
+        protocol: PeerProtocol,
         mutex: AbstractContextManager[object],
         on_release: Callable[[Collection[bytes]], object],
         consents: Callable[[Collection[bytes], int], bool],
@@ -55,7 +55,7 @@ class Participant:
         self._on_release = on_release
         self._store = store
         self._reservations = reservations
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._mutex = mutex
         self.last_request = -math.inf
         """When another node's request last arrived, in seconds on the monotonic clock."""
@@ -87,7 +87,7 @@ class Participant:
                     own += checksums(self._store, request.keys[start : start + MAX_ISOLATED_ENTRIES])
             if differing := [index for index, checksum in enumerate(own) if checksum != request.checksums[index]]:
                 queue = deque(entry_keys(self._store, (request.keys[index] for index in differing)))
-                needed = self._anti_entropy.push_message(queue).entries
+                needed = self._protocol.push_message(queue).entries
                 entries = [(key, entry) for key, entry in needed if len(entry.value or b"") <= max_value_bytes]
                 vote = vote._replace(differing=differing, is_truncated=bool(queue) or len(entries) < len(needed))
         return encode_vote(vote), entries

@@ -14,7 +14,7 @@ from gossip.atomic.deltas import shrink_commit
 from gossip.atomic.messages import YES, decode_vote, encode_request
 from gossip.parsing.address import Address
 from gossip.sync import compat
-from gossip.sync.anti_entropy import AntiEntropy
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import NO_RELAY, Message, PeerFault
@@ -26,14 +26,14 @@ Send = Callable[[Address, Sequence[Message], OnAck], None]
 class RoundTrip:
     """A coordinator's request on its way to the peers, and the acks that have come back."""
 
-    def __init__(self, ask: Ask, anti_entropy: AntiEntropy) -> None:
+    def __init__(self, ask: Ask, protocol: PeerProtocol) -> None:
         """Encodes the request. Its entries come first, and may take several pushes."""
         self._ask = ask
         self.deadline = ask.deadline
         keys = deque(ask.entry_keys)
-        self._messages = messages = [anti_entropy.push_message(keys)]
+        self._messages = messages = [protocol.push_message(keys)]
         while keys:
-            messages.append(anti_entropy.push_message(keys))
+            messages.append(protocol.push_message(keys))
         messages[-1].atomic = encode_request(ask.request)
         if ask.shown_time:  # pushes otherwise repeat older metadata, which peers decode only once
             sender = messages[-1].sender

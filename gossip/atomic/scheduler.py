@@ -42,9 +42,9 @@ from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 
 MIN_ATTEMPT_SECONDS = 0.5
@@ -103,9 +103,9 @@ class _Running:
 class Scheduler:
     """Runs the atomic commands of this node's clients. Only one thread calls `step`; other methods are thread-safe."""
 
-    def __init__(self, node: LocalNode, anti_entropy: AntiEntropy, environment: Environment) -> None:
+    def __init__(self, node: LocalNode, protocol: PeerProtocol, environment: Environment) -> None:
         self._node = node
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._environment = environment
         self._submitted: deque[Job] = deque()
         self._queue = JobQueue(node, self._fail)
@@ -179,7 +179,7 @@ class Scheduler:
             self._ping_at = math.inf
         elif now >= self._ping_at:
             self._ping_at = now + PING_SECONDS
-            ping = [self._anti_entropy.ping_message()]
+            ping = [self._protocol.ping_message()]
             codec.cache_encodings(ping)
             for address in healthy_peers(self._node.peers):
                 self._environment.send(address, ping, lambda _: None)
@@ -234,7 +234,7 @@ class Scheduler:
     def _advance(self, running: _Running, replies: Replies | None) -> _Progress:
         try:
             action = next(running.steps) if replies is None else running.steps.send(replies)
-            return RoundTrip(action, self._anti_entropy) if isinstance(action, Ask) else action
+            return RoundTrip(action, self._protocol) if isinstance(action, Ask) else action
         except StopIteration as stop:
             commit: Commit = stop.value
             return commit

@@ -13,7 +13,7 @@ from gossip.sync.wire.messages import Message, SyncResult
 
 
 class EarlierNode:
-    """A node of release 0.2.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
+    """A node of release 0.2.0 that can take the place of a `PeerProtocol`. Messages pass through both codecs."""
 
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
         """Starts a node from the code of release 0.2.0, which is unpacked in the folder `release`."""
@@ -37,7 +37,7 @@ class EarlierNode:
 
 
 class NodeOf030:
-    """A node of release 0.3.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
+    """A node of release 0.3.0 that can take the place of a `PeerProtocol`. Messages pass through both codecs."""
 
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
         names = "store.clock", "store.table", "store.store", "sync.anti_entropy", "sync.codec"
@@ -59,7 +59,7 @@ class NodeOf030:
 
 
 class NodeOf050:
-    """A node of release 0.5.0 that can take the place of an `AntiEntropy`. Messages pass through both codecs."""
+    """A node of release 0.5.0 that can take the place of a `PeerProtocol`. Messages pass through both codecs."""
 
     def __init__(self, release: Path, node_id: int, wall: Callable[[], int], limits: StoreLimits, rng: object) -> None:
         names = (

@@ -4,7 +4,7 @@ from gossip.clock import MICROS
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.staleness import GRACE_SECONDS
-from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_anti_entropy, over_the_wire
+from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_protocol, over_the_wire
 
 TTL_SECONDS = 100
 
@@ -25,7 +25,7 @@ class Cluster:
         store = Store(len(self.stores) + 1, limits=self.limits)
         store.clock.wall = self.wall
         self.stores.append(store)
-        self.exchanges.append(make_anti_entropy(store, now=lambda: self.wall.now / MICROS))
+        self.exchanges.append(make_protocol(store, now=lambda: self.wall.now / MICROS))
         return len(self.stores) - 1
 
     def pass_seconds(self, seconds: int) -> None:

@@ -6,6 +6,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
+from gossip.sync.wire.messages import SyncResult
 from tests.support.simulator.world import EPOCH, Node, World, contents
 
 HOUR = 3_600.0
@@ -203,10 +204,11 @@ def test_replaced_value_does_not_return_after_a_handoff_to_a_node_whose_clock_is
     leaving.store.write(b"overwritten", b"new", encode_attributes(leaving.wall() + 2 * MICROS))
     world.run(3)
     assert [values(node) for node in world.nodes] == [{}, {b"overwritten": b"old"}]
-    exchange = leaving.anti_entropy.begin(leaving=True)
-    while exchange.message:
-        exchange.receive(peer.anti_entropy.answer(exchange.message)[0])
-    assert exchange.result.peer_has_everything
+    requests = leaving.protocol.sync_requests(result := SyncResult(), leaving=True)
+    message = next(requests)
+    while message:
+        message = requests.send(peer.protocol.answer(message)[0])
+    assert result.peer_has_everything
     leaving.crash()
     world.run(10)
     assert values(peer) == {}

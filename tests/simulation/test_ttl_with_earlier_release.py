@@ -9,7 +9,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.table import StoreLimits
 from tests.simulation.earlier_release import NodeOf050
-from tests.support.fakes import FakeWallClock, make_anti_entropy, make_store, over_the_wire
+from tests.support.fakes import FakeWallClock, make_protocol, make_store, over_the_wire
 from tests.support.releases import check_out
 from tests.unit.store.retention.ttl_cluster import DEL, INCR, PERSIST, Command, State, at, in_redis, run, state
 
@@ -27,7 +27,7 @@ class MixedCluster:
         self.new = [make_store(self.rng.getrandbits(64), wall=self.wall) for _ in range(2)]
         old = NodeOf050(release, self.rng.getrandbits(64), self.wall, StoreLimits(), self.rng)
         self.old, self.stores = old.store, [*self.new, old.store]
-        self._nodes = [*(make_anti_entropy(store, now=lambda: self.wall.now / MICROS) for store in self.new), old]
+        self._nodes = [*(make_protocol(store, now=lambda: self.wall.now / MICROS) for store in self.new), old]
         for store in self.new:
             store.outbox.start(lambda: None)
 

@@ -17,7 +17,7 @@ from gossip.sync.push.pusher import Pusher
 from gossip.sync.push.wait_setting import WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerDead, PeerFault
-from tests.support.fakes import FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
+from tests.support.fakes import FakeMonotonicClock, FakeWallClock, make_protocol, make_store
 
 
 class Cluster:
@@ -47,9 +47,9 @@ class Cluster:
         self.metrics, self.faults = Metrics(), FaultReporter()
         self.peers = Membership(lambda: self.addresses, (), random.Random(1), self.clock, port=1)
         self._client = PeerClient(self.peers, None, self.faults, self.metrics)
-        anti_entropy = make_anti_entropy(self.store, budget=budget)
-        self.group_commit = GroupCommit(self.store.outbox, anti_entropy, self.peers, self, fanout, self.clock)
-        broadcaster = Broadcaster(anti_entropy, self.peers, fanout, random.Random(1))
+        protocol = make_protocol(self.store, budget=budget)
+        self.group_commit = GroupCommit(self.store.outbox, protocol, self.peers, self, fanout, self.clock)
+        broadcaster = Broadcaster(protocol, self.peers, fanout, random.Random(1))
         self.pusher = Pusher(
             self.store, self.broker.bridge, broadcaster, self.peers, self, self.group_commit, self.metrics, self.clock
         )
@@ -99,7 +99,7 @@ class Cluster:
                 raise PeerDead("down") if address in self.dead else PeerFault("no answer")
             push = codec.decode(codec.encode(message))
             self.received.append((address, push))
-            ack, _ = make_anti_entropy(self.stores.get(address, self.store)).handle_push(push)
+            ack, _ = make_protocol(self.stores.get(address, self.store)).handle_push(push)
             refused = ack.refused + (self.refused_key in dict(push.entries))
             ack = self._client.read_ack(address, message, codec.encode(Message(ack.sender, refused=refused)))
         except PeerFault as fault:

@@ -152,7 +152,7 @@ def test_stop_ends_the_threads_of_a_node(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_stuck_thread_does_not_keep_a_node_from_stopping(monkeypatch: pytest.MonkeyPatch) -> None:
     is_stuck, is_over = threading.Event(), threading.Event()
     monkeypatch.setattr("gossip.node.JOIN_SECONDS", 3600)
-    monkeypatch.setattr("gossip.sync.gossiper.Gossiper._run", lambda _: is_stuck.set() or is_over.wait())
+    monkeypatch.setattr("gossip.sync.round.loop.GossipLoop._run", lambda _: is_stuck.set() or is_over.wait())
     with running(STOP_SECONDS="1"):
         assert is_stuck.wait(30)
     is_over.set()

@@ -1,1 +1,1 @@
-"""The peer port: takes the messages of other nodes over HTTP, and passes them to `gossip.sync.receiver`."""
+"""The peer port: takes the messages of other nodes over HTTP, and passes them to `gossip.sync.round.responder`."""

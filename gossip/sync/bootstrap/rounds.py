@@ -8,7 +8,7 @@ from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.peers.silence import SILENCE_SECONDS
-from gossip.sync.syncer import PROBE_SECONDS, REQUEST_SECONDS, Syncer
+from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
 from gossip.sync.wire.messages import OTHER_CLUSTER_ADVICE, OtherCluster, PeerFault, State, SyncResult
 
 MAX_INTERVAL_SECONDS = 1.0
@@ -27,13 +27,13 @@ class BootstrapRounds:
     def __init__(
         self,
         bootstrap: Bootstrap,
-        syncer: Syncer,
+        initiator: Initiator,
         peers: Membership,
         ask_readiness: Callable[[Address], Readiness] = lambda _: Readiness.UNKNOWN,
     ) -> None:
         """`ask_readiness` asks the node at an address whether it has a map, and may block."""
         self._bootstrap = bootstrap
-        self._syncer = syncer
+        self._initiator = initiator
         self._peers = peers
         self._ask_readiness = ask_readiness
 
@@ -42,16 +42,16 @@ class BootstrapRounds:
         bootstrap = self._bootstrap
         chosen = bootstrap.next_peer()
         address, timeout = chosen or self._peers.pick(), self._timeout(chosen) if chosen else REQUEST_SECONDS
-        result = self._syncer.sync(address, timeout, on_fault=partial(self._on_fault, address)) if address else None
+        result = self._initiator.sync(address, timeout, on_fault=partial(self._on_fault, address)) if address else None
         if address and result and result.peer and result.peer.leaving and not bootstrap.is_ready:
             # A leaving peer takes no writes, but its answer to a join names the other nodes that have copied its map.
-            self._syncer.join([address])
+            self._initiator.join([address])
         bootstrap.advance()
         if unjoined := bootstrap.peers_to_join():
             self._join(unjoined)
             # One more sync fetches the writes that were acked before the peers knew of this node.
             if address and result:
-                result = self._syncer.sync(address, timeout)
+                result = self._initiator.sync(address, timeout)
         bootstrap.check_renames()
         bootstrap.advance()
         return result
@@ -62,11 +62,11 @@ class BootstrapRounds:
         readiness = self._ask_readiness(address) if is_worth_asking else Readiness.UNKNOWN
         if readiness is Readiness.OTHER_CLUSTER:  # the sync can't show that if TLS fails
             fault = OtherCluster(f"the node at {address} belongs to another cluster; {OTHER_CLUSTER_ADVICE}")
-            self._syncer.report(address, fault)
+            self._initiator.report(address, fault)
         self._bootstrap.on_failure(address, fault, readiness)
 
     def _join(self, peers: list[Address]) -> None:
-        joined, refusers = self._syncer.join(peers), self._peers.passing_refusals()
+        joined, refusers = self._initiator.join(peers), self._peers.passing_refusals()
         excused = [peer for peer in peers if peer in refusers and self._ask_readiness(peer) is Readiness.STARTING]
         self._bootstrap.on_joined(joined, excused)
 

@@ -29,8 +29,8 @@ from gossip.bounded import BoundedDict
 from gossip.parsing.address import Address
 from gossip.pubsub.batches import BATCH
 from gossip.store.entries.attributes import is_renewable
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, Message
 
@@ -117,9 +117,9 @@ class Delivery:
 class Broadcaster:
     """Decides which peers get which messages from this node. It neither sends nor waits, so simulations run it too."""
 
-    def __init__(self, anti_entropy: AntiEntropy, peers: Membership, fanout: int, rng: random.Random) -> None:
+    def __init__(self, protocol: PeerProtocol, peers: Membership, fanout: int, rng: random.Random) -> None:
         """`fanout` is the maximum number of peers that get a message directly and relay it; 0 disables pushes."""
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._peers = peers
         self.fanout = fanout
         self._rng = rng
@@ -176,7 +176,7 @@ class Broadcaster:
             peers = self._peers.push_targets(except_node)
             if not peers:
                 return
-            message = self._anti_entropy.push_message(waiting)
+            message = self._protocol.push_message(waiting)
             if not message.entries:
                 continue
             # In a push, `truncated` doesn't mean that data was cut off, but that more pushes follow at once.

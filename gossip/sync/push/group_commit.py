@@ -25,13 +25,13 @@ from functools import partial
 
 from gossip.parsing.address import Address
 from gossip.store.outbox import GROUP_KEYS, Outbox
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.gathering import Gathering
 from gossip.sync.push.links import MAX_LINKS, Links
 from gossip.sync.push.wait_setting import ALL, WaitSetting
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, Message
 
@@ -64,7 +64,7 @@ class GroupCommit:
     def __init__(
         self,
         outbox: Outbox,
-        anti_entropy: AntiEntropy,
+        protocol: PeerProtocol,
         peers: Membership,
         links: Links,
         fanout: int,
@@ -73,7 +73,7 @@ class GroupCommit:
         """In a cluster of at most `fanout` healthy peers, each batch of client writes is sent to all of them, even if
         the clients wait for fewer acks."""
         self._outbox = outbox
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._peers = peers
         self._links = links
         self._fanout = fanout
@@ -159,7 +159,7 @@ class GroupCommit:
         # One message is sent even without keys, because its metadata says up to which time cache entries are evicted,
         # which is how peers learn of a cache flush.
         while queue or not messages:
-            message = self._anti_entropy.push_message(queue)
+            message = self._protocol.push_message(queue)
             # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty
             # push when it is repeated.
             if message.entries:

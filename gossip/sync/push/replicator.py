@@ -18,7 +18,6 @@ from gossip.net.polling import taking_turns, wake_after_turn
 from gossip.parsing.address import Address
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
@@ -26,6 +25,7 @@ from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import Links
 from gossip.sync.push.pusher import Pusher
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message, State
 from gossip.threads import JOIN_SECONDS, join
@@ -54,17 +54,17 @@ class Replicator:
     """Owns the replicator thread. Safe to use from any thread."""
 
     def __init__(
-        self, store: Store, bridge: Bridge, anti_entropy: AntiEntropy, client: PeerClient, links: Links, fanout: int
+        self, store: Store, bridge: Bridge, protocol: PeerProtocol, client: PeerClient, links: Links, fanout: int
     ) -> None:
         """`fanout` is how many peers get a push directly. With 0, only writes that wait for acks are sent."""
         self._store = store
         self._bridge = bridge
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._client = client
         self._links = links
         self._fanout = fanout
-        self._group_commit = GroupCommit(store.outbox, anti_entropy, client.peers, links, fanout)
-        broadcaster = Broadcaster(anti_entropy, client.peers, fanout, random.Random())
+        self._group_commit = GroupCommit(store.outbox, protocol, client.peers, links, fanout)
+        broadcaster = Broadcaster(protocol, client.peers, fanout, random.Random())
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
         self._step_atomic: Step = _nothing_due
         self.wake = partial(wake_after_turn, links.wake)
@@ -122,7 +122,7 @@ class Replicator:
         # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
         # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
         peers = self._peers_to_leave() if self._fanout else []
-        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline, _LEAVE_SECONDS)
+        self._client.ping_all(peers, self._protocol.ping_message(), deadline, _LEAVE_SECONDS)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
 
     def _peers_to_leave(self) -> list[Address]:

@@ -11,7 +11,7 @@ from gossip.security.signing import Signer
 from gossip.store.store import Store
 from gossip.sync.wire import codec
 from tests.support.cluster import BackgroundWrites, authentication_failures, cluster, have_equal_stores
-from tests.support.fakes import make_anti_entropy
+from tests.support.fakes import make_protocol
 from tests.support.nodes import RunningNode, wait_until
 
 OLD, NEW = "the old secret, at random", "the new secret, at random"
@@ -44,7 +44,7 @@ def secret(tmp_path: Path) -> MountedSecret:
 
 def send(node: RunningNode, secret: str, times: int = 1) -> list[int]:
     """Sends the same signed message so many times, and returns the statuses."""
-    body = codec.encode(make_anti_entropy(Store(7), cluster="gossipcar").opening_message())
+    body = codec.encode(make_protocol(Store(7), cluster="gossipcar").opening_message())
     _, signature = Signer(lambda: (secret.encode(),), "gossipcar").sign_request("POST", "/exchange", "", body)
     post = partial(requests.post, data=body, headers={"Gossip-Proof": signature}, timeout=10)
     return [post(f"{node.peer_url}/exchange").status_code for _ in range(times)]

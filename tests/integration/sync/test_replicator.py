@@ -35,7 +35,7 @@ from gossip.sync.push.wait_setting import ALL, WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta, State
 from gossip.sync.wire.transport import Transport
-from tests.support.fakes import NOON, TinyServer, make_anti_entropy, make_store, receive_request
+from tests.support.fakes import NOON, TinyServer, make_protocol, make_store, receive_request
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import Api
 
@@ -59,7 +59,7 @@ class Writer:
         """Functions to call on the replicator thread."""
         bridge = Broker(self.store).bridge
         self.links = Links(transport, client)
-        self.replicator = Replicator(self.store, bridge, make_anti_entropy(self.store), client, self.links, fanout=8)
+        self.replicator = Replicator(self.store, bridge, make_protocol(self.store), client, self.links, fanout=8)
 
     def __enter__(self):
         self.replicator.start(self._step)
@@ -266,7 +266,7 @@ def test_request_of_an_atomic_command_is_not_dropped_behind_a_full_queue(monkeyp
     monkeypatch.setattr(links, "MAX_QUEUED_BYTES", 0)
     with peer_ports(1) as ([peer], _), Writer([peer]) as node:
         ask = Ask(Request(Step.RESERVE, 1, ballot=1, keys=[b"k"], checksums=[0]), [], [peer], [], deadline=0)
-        round_trip = RoundTrip(ask, make_anti_entropy(node.store))
+        round_trip = RoundTrip(ask, make_protocol(node.store))
         node.steps.append(partial(round_trip.start, node.replicator.send))
         node.replicator.wake()
         wait_until(round_trip.replies)

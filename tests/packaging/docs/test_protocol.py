@@ -13,7 +13,7 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.delta import apply_delta
 from gossip.sync.wire.messages import Message
 from tests.packaging.docs.markdown import DOCS
-from tests.support.fakes import WholeExchanges, make_anti_entropy
+from tests.support.fakes import WholeExchanges, make_protocol
 
 PAGE = (DOCS / "protocol.md").read_text()
 TIME = 1_700_000_000_000_000
@@ -22,7 +22,7 @@ ENTRY = Entry(TIME, 0x0123456789ABCDEF, b"hello")
 
 def node(node_id: int) -> tuple[Store, WholeExchanges]:
     store = Store(node_id, HybridClock(lambda: TIME))
-    return store, make_anti_entropy(store, "gossipcar")
+    return store, make_protocol(store, "gossipcar")
 
 
 def example_bytes() -> list[bytes]:

@@ -34,10 +34,10 @@ from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.wait_setting import ALL, MAJORITY
-from gossip.sync.receiver import Receiver
+from gossip.sync.round.responder import Responder
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import PeerDead, PeerFault
-from tests.support.fakes import NOON, make_anti_entropy
+from tests.support.fakes import NOON, make_protocol
 
 PORT = 46747
 
@@ -112,7 +112,7 @@ class World:
         node.store.merge(source.store.items())
         for peer in self.nodes.values():
             if peer is not node:
-                peer.peers.heard(node.anti_entropy.ping_message(joining=True).sender, node.address.host)
+                peer.peers.heard(node.protocol.ping_message(joining=True).sender, node.address.host)
                 node.store.observe_time(peer.store.clock.latest)
         node.store.merge(source.store.items())
         return node
@@ -125,7 +125,7 @@ class World:
         node.store.start_draining()
         others = [peer for peer in self.nodes.values() if peer is not node]
         for peer in others:
-            peer.peers.heard(node.anti_entropy.ping_message().sender, node.address.host)
+            peer.peers.heard(node.protocol.ping_message().sender, node.address.host)
         others[0].store.merge(node.store.items())
         self.later(0.2, partial(self.crash, node))
 
@@ -167,15 +167,15 @@ class Node:
         )
         self.store = Store(world.rng.getrandbits(64), clock)
         self.peers = Membership(lambda: self.listed, {address}, world.rng, self.now, PORT)
-        self.anti_entropy = make_anti_entropy(self.store, now=self.now)
+        self.protocol = make_protocol(self.store, now=self.now)
         self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
         reservations, turns = Reservations(self.now), Turns(self.store.node_id, self.now)
         self.reservations = reservations
         participant = Participant(
-            self.store, reservations, turns, self.anti_entropy, nullcontext(), self._on_release, self.consents
+            self.store, reservations, turns, self.protocol, nullcontext(), self._on_release, self.consents
         )
         bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
-        self.receiver = Receiver(self.anti_entropy, self.client, bootstrap, replicator, participant)
+        self.responder = Responder(self.protocol, self.client, bootstrap, replicator, participant)
         local = LocalNode(
             store=self.store,
             peers=self.peers,
@@ -195,7 +195,7 @@ class Node:
             view=lambda draft: draft,
             on_group=lambda: None,
         )
-        self._scheduler = Scheduler(local, self.anti_entropy, environment)
+        self._scheduler = Scheduler(local, self.protocol, environment)
         self.folder = Folder(self.store, self.peers, self._scheduler.submit, self.now, world.rng)
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
@@ -237,7 +237,7 @@ class Node:
         """Sends the whole map to a random peer, which spreads even the writes of failed commands."""
         if addresses := self.peers.known():
             self.store.flush_counters()
-            message = self.anti_entropy.push_message(deque(key for key, _ in self.store.items()))
+            message = self.protocol.push_message(deque(key for key, _ in self.store.items()))
             message.encoded = codec.encode(message)
             self._send(self.world.rng.choice(addresses), message, lambda ack: None)
         self._after(1.0, self._gossip)
@@ -263,7 +263,7 @@ class Node:
 
         def arrive():
             if peer := world.nodes.get(address):
-                peer._do(lambda: respond(peer.receiver.answer(codec.encode(message), self.address.host)))
+                peer._do(lambda: respond(peer.responder.answer(codec.encode(message), self.address.host)))
             else:
                 respond(PeerDead("connection refused"))
 

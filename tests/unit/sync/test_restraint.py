@@ -14,7 +14,7 @@ from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.restraint import MapSize, Restraint
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, State, SyncResult, SyncWindow
-from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
+from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_protocol, make_store
 
 PEER, SMALL_PEER = Address("10.0.0.2", 46747), Address("10.0.0.3", 46747)
 READY = NodeMeta("test", 2, NOON, NOON, 0, 1000, leaving=False)
@@ -50,7 +50,7 @@ class NewNode:
         self.store.remove_expired()
 
     def says(self) -> NodeMeta:
-        return make_anti_entropy(self.store, bootstrap=self.bootstrap).opening_message().sender
+        return make_protocol(self.store, bootstrap=self.bootstrap).opening_message().sender
 
 
 @pytest.mark.parametrize(
@@ -121,8 +121,8 @@ def test_clients_cannot_fill_a_copying_node_without_a_limit() -> None:
 def test_copying_node_of_an_earlier_release_removes_nothing(item, claim, flags, entries) -> None:
     store = make_store()
     store.merge([item])
-    anti_entropy = make_anti_entropy(store)
-    anti_entropy.staleness.on_peer_window(SyncWindow(1, NOON - 48 * HOUR))
-    anti_entropy.answer(Message(READY._replace(**claim, **flags)))
+    protocol = make_protocol(store)
+    protocol.staleness.on_peer_window(SyncWindow(1, NOON - 48 * HOUR))
+    protocol.answer(Message(READY._replace(**claim, **flags)))
     store.remove_expired()
     assert store.entries == entries

@@ -20,7 +20,7 @@ from gossip.sync.peers.admission import PeerAdmission
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, encode_head, parse_head
 from gossip.sync.wire.messages import NO_RELAY
-from tests.support.fakes import make_anti_entropy, make_store
+from tests.support.fakes import make_protocol, make_store
 from tests.unit.frontends.http.api import Api
 from tests.unit.net.http.serving import connect, talk
 
@@ -35,12 +35,12 @@ class Peer:
     def __init__(self, server, connection, claim, signer):
         self.server, self.connection, self.signer, self._claim = server, connection, signer, claim
         self._store = make_store(2)
-        self._anti_entropy = make_anti_entropy(self._store)
+        self._protocol = make_protocol(self._store)
         self._received = b""
 
     def message(self, key, value=b"value", cluster="test"):
         self._store.put(key, value)
-        message = self._anti_entropy.push_message(deque([key]))
+        message = self._protocol.push_message(deque([key]))
         message.sender = message.sender._replace(cluster=cluster)
         message.relay_to = NO_RELAY
         return codec.encode(message)
@@ -151,7 +151,7 @@ def test_push_with_a_malformed_entry_is_refused(api):
 
 
 def test_push_from_another_cluster_is_refused(api):
-    api.services.syncer.last_sync = api.clock.now
+    api.services.initiator.last_sync = api.clock.now
     with known_peer(api) as (peer, routed):
         assert text(peer.push(b"later", cluster="other")) == "this node belongs to another cluster\n"
     assert (api.store.key_count, api.services.faults.counts, routed) == (1, {"another cluster": 1}, [])

@@ -19,7 +19,7 @@ from gossip.sync.push.broadcast import (
 )
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import BroadcastRange
-from tests.support.fakes import NOON, make_anti_entropy, make_store
+from tests.support.fakes import NOON, make_protocol, make_store
 from tests.unit.sync.push.messages import ENTRY, WRITER, message_from_peer
 
 PEERS = [Address(f"10.0.0.{number}", 46747) for number in range(1, 41)]
@@ -76,7 +76,7 @@ def make_broadcaster(fanout: int = 3, budget: int = 10_000, failed: Collection[A
     peers.succeeded(PEERS[0], WRITER)
     for address in failed:
         peers.failed(address)
-    return Broadcaster(make_anti_entropy(store, budget=budget), peers, fanout, random.Random(1))
+    return Broadcaster(make_protocol(store, budget=budget), peers, fanout, random.Random(1))
 
 
 def run(deliveries: Iterator[list[Delivery]] | None, accepting: Collection[Address] = PEERS) -> list[Delivery]:

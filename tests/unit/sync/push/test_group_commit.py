@@ -8,7 +8,7 @@ from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import ALL
-from tests.support.fakes import items_of, make_anti_entropy, make_store
+from tests.support.fakes import items_of, make_protocol, make_store
 from tests.support.replication import Cluster, Write
 
 
@@ -159,7 +159,7 @@ def test_write_waits_for_a_peer_that_joins_meanwhile_but_not_for_a_false_one():
     new, false = Address("10.0.0.7", 1), Address("10.0.0.8", 1)
     cluster.stores[new], cluster.dead = make_store(7), {false}
     for address in (new, false):
-        cluster.peers.heard(make_anti_entropy(make_store(int(address.host[-1]))).ping_message().sender, address.host)
+        cluster.peers.heard(make_protocol(make_store(int(address.host[-1]))).ping_message().sender, address.host)
     cluster.hanging.clear()
     cluster.run()
     assert not write.is_finished
@@ -213,7 +213,7 @@ def test_minority_gets_no_majority_while_dns_lacks_the_other_side():
     for number in (1, 2):
         address = Address(f"10.0.0.{number}", 1)
         cluster.stores[address] = make_store(number)
-        cluster.peers.heard(make_anti_entropy(cluster.stores[address]).ping_message(joining=True).sender, address.host)
+        cluster.peers.heard(make_protocol(cluster.stores[address]).ping_message(joining=True).sender, address.host)
     assert result_of(cluster, "all") == (2, True)
     cluster.dead = {*cluster.stores}
     assert result_of(cluster, "majority", 0.2) == (0, False)

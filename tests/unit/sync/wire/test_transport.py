@@ -42,7 +42,7 @@ from tests.support.fakes import (
     FakeWallClock,
     TinyServer,
     answering,
-    make_anti_entropy,
+    make_protocol,
     make_store,
     receive_request,
     request_of,
@@ -279,7 +279,7 @@ def test_compressed_answer_is_decompressed_within_the_limit() -> None:
 
 def test_signed_messages_are_exchanged_compressed_or_not() -> None:
     api = Api(PEER_ROUTES, signer=make_signer())
-    message = make_anti_entropy(make_store(2)).opening_message()
+    message = make_protocol(make_store(2)).opening_message()
     endpoint = api.route(request_of(b"POST /exchange HTTP/1.1\r\nHost: x\r\n\r\n").head)
     with serving(endpoint) as server:
         peer = Address("127.0.0.1", server.port)
@@ -336,14 +336,14 @@ class Carrier:
 
 def test_reply_measures_the_round_trip_and_the_peers_clock() -> None:
     now, wall = FakeMonotonicClock(1000.0), FakeWallClock(NOON)
-    peer = make_anti_entropy(make_store(2, wall=FakeWallClock(NOON + 5_200_000)))
+    peer = make_protocol(make_store(2, wall=FakeWallClock(NOON + 5_200_000)))
 
     def post(address: Address, message: bytes, timeout: float) -> bytes:
         now.now += 0.4
         return codec.encode(peer.answer(codec.decode(message))[0])
 
     client = PeerClient(Membership(list, (), random.Random(1)), Carrier(post), FaultReporter(), Metrics(), now, wall)
-    reply = client.send(Address("peer", 1), make_anti_entropy(make_store(1)).opening_message(), 1.0)
+    reply = client.send(Address("peer", 1), make_protocol(make_store(1)).opening_message(), 1.0)
     assert reply.message.sender.node_id == 2
     assert reply.round_trip == pytest.approx(0.4)
     assert reply.offset == 5_000_000, "the peer read its clock 0.2 s after the request was sent"
@@ -354,11 +354,11 @@ def test_exchanged_entries_are_counted() -> None:
     here.put(b"here", b"1")
     here.put(b"here too", b"1")
     there.put(b"there", b"1")
-    peer = make_anti_entropy(there)
+    peer = make_protocol(there)
     transport = Carrier(lambda _, message, *__, **___: codec.encode(peer.answer(codec.decode(message))[0]))
     client = PeerClient(Membership(list, (), random.Random(1)), transport, FaultReporter(), metrics)
-    client.send(Address("peer", 1), make_anti_entropy(here).push_message(deque([b"here", b"here too"])), 1.0)
-    client.send(Address("peer", 1), make_anti_entropy(make_store(3)).opening_message(), 1.0)
+    client.send(Address("peer", 1), make_protocol(here).push_message(deque([b"here", b"here too"])), 1.0)
+    client.send(Address("peer", 1), make_protocol(make_store(3)).opening_message(), 1.0)
     assert (metrics.entries_sent.total, metrics.entries_received.total) == (2, 3)
 
 
@@ -369,10 +369,10 @@ def test_answer_says_whether_its_peer_gets_pushes() -> None:
     pool = Membership(lambda: [*stores], (), random.Random(1))
 
     def post(address: Address, message: bytes, timeout: float) -> bytes:
-        return codec.encode(make_anti_entropy(stores[address]).opening_message())
+        return codec.encode(make_protocol(stores[address]).opening_message())
 
     client = PeerClient(pool, Carrier(post), FaultReporter(), Metrics())
-    message = make_anti_entropy(stores[own]).opening_message()
+    message = make_protocol(stores[own]).opening_message()
     for _ in range(2):
         assert client.send(healthy, message, 1.0).message.sender.node_id == 2
         assert client.send(stopping, message, 1.0).message.sender.leaving
@@ -396,15 +396,15 @@ def test_address_that_discovery_no_longer_gives_gets_no_entries_until_its_node_h
 
     def post(address: Address, message: bytes, timeout: float) -> bytes:
         received.append(len(codec.decode(message).entries))
-        return codec.encode(make_anti_entropy(stores[address]).ping_message())
+        return codec.encode(make_protocol(stores[address]).ping_message())
 
     store = make_store(1)
     store.put(b"k", b"v")
-    client, anti_entropy = PeerClient(table, Carrier(post), FaultReporter(), Metrics()), make_anti_entropy(store)
+    client, protocol = PeerClient(table, Carrier(post), FaultReporter(), Metrics()), make_protocol(store)
 
     def push() -> list[int]:
         received.clear()
-        client.send(peer, anti_entropy.push_message(deque([b"k"])), 1.0)
+        client.send(peer, protocol.push_message(deque([b"k"])), 1.0)
         return received
 
     assert push() == [1]

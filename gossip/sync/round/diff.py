@@ -1,6 +1,8 @@
-"""Builds anti-entropy messages from the store: child hashes, key digests, wanted keys and entries.
+"""Compares what a peer has described with the store, and writes the differences into a message.
 
-The section "Sync" of `docs/protocol.md` specifies how each such item of a peer's message is answered.
+A message describes a subtree of the Merkle tree by its *child hashes* or, if it is small, by a *key digest*: its keys
+with their timestamps. Child hashes are answered one level deeper, and a digest with entries and *wanted* keys.
+The section "Sync" of `docs/protocol.md` specifies this.
 
 Invariants:
 
@@ -26,20 +28,18 @@ from gossip.sync.wire.messages import ChildHashes, KeyDigest, KeyVersion, Messag
 T = TypeVar("T")
 
 SMALL_SUBTREE_KEYS = 8
-"""A Merkle subtree with at most this many keys is described by a key digest (its keys and their versions) instead of
-child hashes. The digest takes about as many bytes, and saves a round trip."""
+"""The most keys of a small subtree. Its digest is about as long as its child hashes, and saves a round trip."""
 
 MAX_DIGEST_KEYS = 1_000
 """Limit on the number of keys in one key digest. With a million keys, a leaf of the Merkle tree has about 15, so only
 keys that were chosen to collide reach the limit."""
 
 
-class MessageBuilder:
-    """Fills one outgoing anti-entropy message from the store, up to a budget in bytes."""
+class DiffWriter:
+    """Fills one outgoing message from the store, up to a budget in bytes."""
 
     def __init__(self, message: Message, store: Store, rng: random.Random, budget: int, max_value_bytes: int) -> None:
-        """`budget` limits the content of `message`, in bytes. Values longer than `max_value_bytes` are left out,
-        because the peer would refuse them."""
+        """Values longer than `max_value_bytes` are left out, because the peer would refuse them."""
         self.message = message
         self._store = store
         self._rng = rng
@@ -51,10 +51,9 @@ class MessageBuilder:
         """The keys of the entries that `_add_counter` has added, and that need not be added again."""
 
     def answer(self, message: Message) -> None:
-        """Adds to the reply being built what answers a peer's `message`: the entries that the peer asks for, and
-        whatever differs from the key lists (with versions) and Merkle tree hashes that it sent."""
+        """Adds the entries that a peer's `message` wants, and whatever differs from its digests and child hashes."""
         self.add_keys(deque(message.wants))
-        # Only one of the peer's key lists per Merkle subtree is answered, as each answer may walk the whole subtree.
+        # Only one digest per subtree is answered, as each answer may walk the whole subtree.
         digests = {digest.subtree: digest for digest in message.key_digests}
         for digest in self._rotate([*digests.values()]):
             self._answer_key_digest(digest)
@@ -62,8 +61,7 @@ class MessageBuilder:
             self._answer_child_hashes(subtree, hashes)
 
     def _answer_child_hashes(self, subtree: int, hashes: ChildHashes) -> None:
-        """Compares a peer's child hashes of a subtree with the local ones, and descends into each child that
-        differs."""
+        """Descends into each child whose hash differs from the peer's."""
         pairs = zip(children(subtree), hashes, self._store.child_hashes(subtree), strict=True)
         for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
             if self._is_full:
@@ -74,8 +72,7 @@ class MessageBuilder:
                 self._add_missing(child, {})
 
     def _answer_key_digest(self, digest: KeyDigest) -> None:
-        """Compares a peer's key digest with the store. Sends entries that are newer here, and asks for entries that are
-        newer at the peer."""
+        """Adds the entries that are newer here, and wants those that are newer at the peer."""
         used_before = self._used_bytes
         for key, theirs in digest.keys.items():
             mine = self._store.get_stored(key)
@@ -83,21 +80,17 @@ class MessageBuilder:
                 self._add_want(key)
             elif theirs.stamp < mine.stamp:
                 self._add_entry(key, mine)
-            # This node's and the peer's entries for the key differ but have equal timestamps. Each node needs both
-            # entries to break the tie.
-            elif theirs.check != self._checksum(key, mine):
+            elif theirs.check != self._checksum(key, mine):  # each node needs both entries to break the tie
                 self._add_entry(key, mine)
                 self._add_want(key)
         if not digest.partial:
             self._add_missing(digest.subtree, digest.keys)
-        # The peer listed only some of its keys in this subtree, and comparing them added nothing to the reply (its size
-        # is unchanged). The peer may still lack keys, so this node sends its own list for the peer to compare.
+        # A partial digest that shows no difference may hide keys that the peer lacks, so the peer compares in turn.
         elif self._used_bytes == used_before:
             self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
 
     def describe(self, subtree: int) -> None:
-        """Describes a Merkle subtree to the peer: adds a key digest (its keys and their versions) if the subtree is
-        small or a leaf, and otherwise its child hashes."""
+        """Adds a subtree's key digest if it is small or a leaf, and otherwise its child hashes."""
         items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
@@ -118,15 +111,13 @@ class MessageBuilder:
         self.message.key_digests.append(KeyDigest(subtree, listed, partial))
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
-        """Adds a Merkle subtree's entries to the reply being built, until it is full. Skips the keys in `listed`, which
-        the peer has said that it stores."""
+        """Adds a subtree's entries, except those that the peer has `listed`, until the message is full."""
         for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
             if key not in listed and not self._add_entry(key, entry):
                 return
 
     def add_keys(self, keys: deque[bytes], is_push: bool = False) -> None:
-        """Adds the entries for keys from the front of the queue until the message is full. Pops each key that it has
-        handled.
+        """Pops keys from the front of the queue and adds their entries, until the message is full.
 
         A push leaves out the tombstones of superseded shards. The peer supersedes the shards when the write arrives.
         If a tombstone arrived before that write, the peer would show the old total without one shard.
@@ -139,10 +130,7 @@ class MessageBuilder:
             keys.popleft()
 
     def _add_entry(self, key: bytes, entry: Entry) -> bool:
-        """Adds an entry to the message, or returns False if the message is full.
-
-        An entry whose value is too large for the peer is counted as withheld and skipped, and the result is True.
-        """
+        """Adds an entry, or counts it as withheld if it is too large. Returns False if the message is full."""
         if len(entry.value or b"") > self._max_value_bytes:
             self.message.withheld += 1
             return True
@@ -170,11 +158,7 @@ class MessageBuilder:
             self.message.wants.append(key)
 
     def _take_bytes(self, size: int) -> bool:
-        """Takes `size` bytes of the message's size limit. If they don't fit, flags the message as truncated and returns
-        False.
-
-        The first content of a message (one entry, digest, wanted key or set of hashes) always fits.
-        """
+        """Takes `size` bytes of the budget. If they don't fit, flags the message as truncated and returns False."""
         if self._used_bytes and self._used_bytes + size > self._budget:
             self._is_full = self.message.truncated = True
             return False
@@ -182,8 +166,7 @@ class MessageBuilder:
         return True
 
     def _rotate(self, items: list[T]) -> list[T]:
-        """Returns the list rotated by a random offset, so that truncation doesn't always cut off the same items.
-        Shuffling would take ten times as long."""
+        """Returns the list rotated by a random offset, for fairness. Shuffling would take ten times as long."""
         start = self._rng.randrange(len(items)) if items else 0
         return items[start:] + items[:start]
 

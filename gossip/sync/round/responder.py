@@ -1,4 +1,8 @@
-"""Handles the requests of peers: pushes, which it merges, acks and relays, and the messages of gossip rounds."""
+"""The node that answers: decodes a peer's request, has `protocol.py` merge and answer it, and notes who has called.
+
+The request is part of a sync, or a push. A push's metadata is *known* if a recent push had the same bytes besides its
+entries (`codec.Parts`). Only its entries are then decoded.
+"""
 
 import math
 import time
@@ -10,23 +14,21 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.merge import MergeResult
 from gossip.sync import compat
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.push.replicator import Replicator
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, NO_RELAY, DeltaCommit, Message, NodeMeta
 
 MAX_BRIEF_BYTES = 32 * 1024
-"""The most bytes of keys, values and attributes in a response to a peer that is built on the event loop, which must not
-be held up. Above this, the response leaves out all entries, and later gossip rounds bring them."""
+"""The most bytes of keys, values and attributes in a brief answer, which an event loop has time for."""
 
 MAX_KNOWN_METADATA, MAX_KNOWN_METADATA_BYTES = 1_000, 1_000
-"""Number and size limits of the cache of pushes' metadata (`codec.Parts`)."""
+"""Number and size limits of known metadata."""
 
 KNOWN_METADATA_SECONDS = 60.0
-"""Seconds for which a push's metadata stays cached. Pushes with cached metadata skip the check whether the sender was
-out of sync so long that it may hold deleted keys, so the metadata must expire."""
+"""Seconds for which metadata stays known. It must expire, because only new metadata is checked for staleness."""
 
 LARGE_VOTE_SECONDS = 15.0
 """Seconds after a vote with a large value in which further ones are expected. Sending a response times out sooner."""
@@ -45,12 +47,12 @@ class Voter(Protocol):
         """Returns the encoded vote on a request, and entries for the peer."""
 
 
-class Receiver:
+class Responder:
     """Merges the entries of each request, relays them if it asks for that, and updates the membership. Thread-safe."""
 
     def __init__(
         self,
-        anti_entropy: AntiEntropy,
+        protocol: PeerProtocol,
         client: PeerClient,
         bootstrap: Bootstrap,
         replicator: Replicator,
@@ -59,7 +61,7 @@ class Receiver:
     ) -> None:
         """`stats` returns the statistics that `doctor` gets from this node over the peer port."""
         self._stats = stats
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._peers = client.peers
         self._faults = client.faults
         self._metrics = client.metrics
@@ -69,14 +71,12 @@ class Receiver:
         self.large_votes_until: MonotonicSeconds = -math.inf
         """Until when votes on atomic commands are expected to carry a large value."""
         self._known_metadata: BoundedDict[bytes, tuple[NodeMeta, float]] = BoundedDict(MAX_KNOWN_METADATA)
-        """Cache that saves decoding a sender's metadata again. Maps a recent push's bytes, without its entries, to the
-        decoded metadata and the monotonic time until which it may be reused."""
+        """By the bytes of known metadata: its decoded form, and until when it is known."""
         self._membership_versions: BoundedDict[int, object] = BoundedDict(MAX_KNOWN_METADATA)
-        """By node ID: the snapshot of the peer list when that node last sent a push with cached metadata. While
-        the snapshot is the same, further such pushes need not update the peer list."""
+        """By node ID: the membership's view at that node's last push with known metadata."""
 
     def known_sender(self, metadata: bytes) -> NodeMeta | None:
-        """Returns the sender of a message with this metadata, if a recent push had the same; otherwise None."""
+        """Returns the sender of a message whose metadata is known; otherwise None."""
         sender, expires_at = self._known_metadata.get(metadata, (None, 0.0))
         return sender if time.monotonic() < expires_at else None
 
@@ -99,12 +99,11 @@ class Receiver:
         entries, atomic, version = codec.decode_entries(push, parts), parts.atomic_request, self._peers.view
         if parts.deltas:
             entries, atomic = self._rebuild(parts)
-        # Each change of the peer list makes a new snapshot (`version`). The change may have marked the sender as
-        # failing, so the sender is then recorded as alive again.
+        # A change of the membership may have marked the sender as failing, so it is then recorded as alive again.
         if self._membership_versions.get(sender.node_id) is not version:
             self._membership_versions[sender.node_id] = version
             self._peers.heard(sender, host)
-        ack, merged = self._anti_entropy.handle_repeated_push(entries, self._voter.merge if atomic else None)
+        ack, merged = self._protocol.handle_repeated_push(entries, self._voter.merge if atomic else None)
         self._count(len(entries), merged)
         return self._with_vote(ack.encoded, sender, atomic, parts) if atomic else ack.encoded
 
@@ -123,9 +122,9 @@ class Receiver:
 
     def _answer(self, message: Message, metadata: bytes, host: str, briefly: bool) -> bytes:
         if message.relay_to:
-            reply, merged = self._anti_entropy.handle_push(message, self._voter.merge if message.atomic else None)
+            reply, merged = self._protocol.handle_push(message, self._voter.merge if message.atomic else None)
         else:
-            reply, merged = self._anti_entropy.answer(message)
+            reply, merged = self._protocol.answer(message)
             if briefly and sum(entry_size(*item) for item in reply.entries) > MAX_BRIEF_BYTES:
                 reply.entries, reply.truncated = [], True
             self._faults.report_withheld(reply.withheld)
@@ -146,7 +145,7 @@ class Receiver:
         return response
 
     def _remember(self, metadata: bytes, sender: NodeMeta) -> None:
-        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._anti_entropy.is_stale(sender):
+        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.is_stale(sender):
             self._known_metadata[metadata] = sender, time.monotonic() + KNOWN_METADATA_SECONDS
 
     def _count(self, received: int, merged: MergeResult) -> None:
@@ -155,11 +154,7 @@ class Receiver:
         self._metrics.entries_received.add(received)
 
     def _update_membership(self, message: Message, own: NodeMeta, host: str) -> None:
-        """Records that the sender is alive, and whether its map equals ours.
-
-        The peer's statistics record unequal maps only for the first message of a gossip round, because the later
-        messages are part of syncing the two maps.
-        """
+        """Records that the sender is alive, and whether it is in sync. A difference counts only at an opening."""
         sender = message.sender
         self._peers.heard(sender, host)
         in_sync = not message.relay_to and sender.fingerprint == own.fingerprint  # a push has an earlier fingerprint

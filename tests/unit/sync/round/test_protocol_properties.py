@@ -7,7 +7,7 @@ from gossip.store.entries.entry import Entry, newest
 from gossip.store.store import Store
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, SyncResult
-from tests.support.fakes import make_anti_entropy
+from tests.support.fakes import make_protocol
 from tests.unit.strategies import (
     NOW,
     Items,
@@ -29,13 +29,13 @@ WHOLE_LISTINGS = 500
 
 def exchange_between(here: Store, there: Store, seed: int, budget: int = MESSAGE_BUDGET) -> SyncResult:
     """Runs one exchange, with each message encoded and decoded."""
-    peer = make_anti_entropy(there, budget=budget, seed=seed + 1)
+    peer = make_protocol(there, budget=budget, seed=seed + 1)
 
     def send(message: Message) -> Message:
         answer, _ = peer.answer(codec.decode(codec.encode(message)))
         return codec.decode(codec.encode(answer))
 
-    return make_anti_entropy(here, budget=budget, seed=seed).sync_with(send)
+    return make_protocol(here, budget=budget, seed=seed).sync_with(send)
 
 
 def merge_of(*items: Items) -> dict[bytes, Entry]:
@@ -145,7 +145,7 @@ def test_interrupted_exchange_does_no_harm(mine: Items, theirs: Items, seed: int
     """Each side then has some of the entries, and the next exchange brings the others."""
     here, there = store_of(mine, 1), store_of(theirs, 2)
     expected = merge_of(mine, theirs)
-    peer = make_anti_entropy(there, budget=WHOLE_LISTINGS, seed=seed)
+    peer = make_protocol(there, budget=WHOLE_LISTINGS, seed=seed)
     left = iter(range(answers - 1))
 
     def send(message: Message) -> Message:
@@ -155,7 +155,7 @@ def test_interrupted_exchange_does_no_harm(mine: Items, theirs: Items, seed: int
         return answer
 
     try:
-        make_anti_entropy(here, budget=WHOLE_LISTINGS, seed=seed).sync_with(send)
+        make_protocol(here, budget=WHOLE_LISTINGS, seed=seed).sync_with(send)
     except TimeoutError:
         pass
     for store, before in ((here, mine), (there, theirs)):

@@ -1,16 +1,17 @@
-"""One sync with one peer: sends the messages of `anti_entropy.py`, and records the outcome."""
+"""The node that begins a sync: sends the requests of `protocol.py` to one peer, and records the outcome."""
 
 import logging
 import math
 import time
 from collections.abc import Callable, Collection
 
+from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
 from gossip.store.store import Store
-from gossip.sync.anti_entropy import AntiEntropy
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS
 from gossip.sync.peers.peer_client import PeerClient, Reply
+from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.messages import PeerFault, PeerIsSelf, SyncResult
 
 REQUEST_SECONDS = 2.0
@@ -23,6 +24,9 @@ ROUND_SECONDS = 10.0
 """Time limit of one sync; the next round transfers the rest. During the bootstrap, the limit restarts
 whenever the map has grown enough, because copying a large map takes minutes."""
 
+PING_BUDGET_SECONDS = 1.0
+"""Seconds after each round for pinging peers that don't know this node yet. The rest get a ping after later rounds."""
+
 log = logging.getLogger("gossipcar.gossip")
 
 
@@ -30,18 +34,18 @@ class _OutOfTime(PeerFault):
     """A sync has taken too long, although the peer has answered each request. So the peer is not silent."""
 
 
-class Syncer:
-    """Syncs with peers for the gossiper, the catch-up and the handover. Safe to use from any thread."""
+class Initiator:
+    """Syncs with peers for the gossip loop, the catch-up and the handover. Safe to use from any thread."""
 
-    def __init__(self, store: Store, anti_entropy: AntiEntropy, client: PeerClient, bootstrap: Bootstrap) -> None:
+    def __init__(self, store: Store, protocol: PeerProtocol, client: PeerClient, bootstrap: Bootstrap) -> None:
         self._store = store
-        self._anti_entropy = anti_entropy
+        self._protocol = protocol
         self._client = client
         self._peers = client.peers
         self._bootstrap = bootstrap
-        self.is_stopping = False
-        self.last_sync: float | None = None
-        """When the last sync with a peer succeeded, in monotonic seconds; None before the first."""
+        self.is_stopping = self._has_pinged_all = False
+        self.last_sync: MonotonicSeconds | None = None
+        """When the last sync with a peer succeeded; None before the first."""
 
     def stop(self) -> None:
         """Cancels the running syncs and all later ones, except those of the handover."""
@@ -62,19 +66,18 @@ class Syncer:
         """
         leaving = leaving_by is not None
         deadline = time.monotonic() + ROUND_SECONDS if leaving_by is None else leaving_by
-        sync = self._anti_entropy.begin(leaving)
-        result = sync.result
+        result = SyncResult()
+        requests = self._protocol.sync_requests(result, leaving)
+        message = next(requests)
         fastest: Reply | None = None
         has_asked_size = False
         began = time.monotonic()
         try:
-            while message := sync.message:
+            while message:
                 began = time.monotonic()
                 if began >= deadline or (self.is_stopping and not leaving):
                     if message.opening and result.requests:
-                        # Time ran out between two Merkle tree comparisons, which is no fault. The next round transfers
-                        # the rest.
-                        break
+                        break  # between two comparisons, this is no fault; the next round transfers the rest
                     raise _OutOfTime(f"the sync with {address} ran out of time")
                 reply = self._client.send(address, message, min(timeout, deadline - began) if leaving else timeout)
                 if fastest is None or reply.round_trip < fastest.round_trip:
@@ -85,7 +88,7 @@ class Syncer:
                 if reply.message.entries and self._bootstrap.on_entries(address, peer, size) and not leaving:
                     deadline = time.monotonic() + ROUND_SECONDS
                 has_asked_size = has_asked_size or self._bootstrap.check_room(address, reply.message)
-                sync.receive(reply.message)
+                message = requests.send(reply.message)
         except PeerIsSelf:
             return None
         except PeerFault as fault:
@@ -118,19 +121,22 @@ class Syncer:
 
     def join(self, peers: Collection[Address]) -> list[Address]:
         """Asks peers to include this node in their `wait=all` writes. Returns the peers that answered."""
-        ping = self._anti_entropy.ping_message(joining=True)
-        # Releases up to 0.4.0 ignore the `joining` flag, which asks to be included in `wait=all` writes. They include a
-        # sender that says it has finished its bootstrap, so this ping says so (`starting=False`).
+        ping = self._protocol.ping_message(joining=True)
+        # Releases up to 0.4.0 ignore `joining`, but include a sender that says it has finished its bootstrap.
         ping.sender = ping.sender._replace(starting=False)
         return self._client.ping_all(peers, ping, math.inf)
 
-    def ping(self, peers: Collection[Address], deadline: float) -> None:
-        """Tells peers that this node runs, until `deadline` on the monotonic clock."""
-        self._client.ping_all(peers, self._anti_entropy.ping_message(), deadline)
+    def greet_new_peers(self) -> None:
+        """Pings the peers that have never answered, so that they learn of this node before DNS lists it.
+
+        The first call pings the joined peers, too, because releases up to 0.4.0 ignore a join.
+        """
+        if peers := self._peers.unprobed_peers() if self._has_pinged_all else self.peers_to_greet():
+            self._client.ping_all(peers, self._protocol.ping_message(), time.monotonic() + PING_BUDGET_SECONDS)
+        self._has_pinged_all = True
 
     def log_errors(self, action: Callable[[], SyncResult | None]) -> SyncResult | None:
-        """Returns the result of `action`. If `action` raises, logs the exception and returns None, so that the thread
-        survives."""
+        """Returns the result of `action`. Logs an exception and returns None, so that the thread survives."""
         try:
             return action()
         except Exception:

@@ -1,6 +1,6 @@
 """The gossip thread: each interval, it picks a random peer, and both nodes sync.
 
-`syncer.py` makes the sync. Until the node is ready, the thread runs the bootstrap's rounds instead.
+`initiator.py` makes the sync. Until the node is ready, the thread runs the bootstrap's rounds instead.
 
 Invariants:
 
@@ -10,7 +10,6 @@ Invariants:
 
 import random
 import threading
-import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS
@@ -18,7 +17,7 @@ from gossip.store.store import Store
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.rounds import BootstrapRounds
 from gossip.sync.peers.peer_client import PeerClient
-from gossip.sync.syncer import PROBE_SECONDS, REQUEST_SECONDS, Syncer
+from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
 from gossip.sync.wire.messages import SyncResult
 from gossip.threads import JOIN_SECONDS, join
 
@@ -32,19 +31,16 @@ MAX_SKIPPED_ROUNDS = 60
 """Limit on consecutive rounds that are skipped during a bulk load or a long sweep. Then one round runs, to deliver the
 entries of lost pushes."""
 
-PING_BUDGET_SECONDS = 1.0
-"""Seconds after each round for pinging peers that don't know this node yet. The rest get a ping after later rounds."""
-
 _CLOCK_SET_BACK = "this node's clock was set back, so peers may refuse its latest writes for a minute"
 
 
-class Gossiper:
+class GossipLoop:
     """Runs one round of gossip each interval, on a daemon thread."""
 
     def __init__(
         self,
         store: Store,
-        syncer: Syncer,
+        initiator: Initiator,
         client: PeerClient,
         bootstrap: Bootstrap,
         bootstrap_rounds: BootstrapRounds,
@@ -54,7 +50,7 @@ class Gossiper:
     ) -> None:
         """`in_bulk_load` returns whether this node or a peer is pushing many writes."""
         self._store = store
-        self._syncer = syncer
+        self._initiator = initiator
         self._peers = client.peers
         self._faults = client.faults
         self._bootstrap = bootstrap
@@ -66,7 +62,6 @@ class Gossiper:
         self._skipped_rounds = 0
         # A node that has not synced for most of a tombstone's lifetime would count as stale.
         self._max_skipped_rounds = min(MAX_SKIPPED_ROUNDS, store.tombstones.min_lifetime / MICROS / 4 / interval)
-        self._has_pinged_all = False
 
     @property
     def alive(self) -> bool:
@@ -79,19 +74,19 @@ class Gossiper:
 
     def stop(self, timeout: float = JOIN_SECONDS) -> None:
         """Cancels the running sync, ends the gossip thread, and waits up to `timeout` seconds for the thread."""
-        self._syncer.stop()
+        self._initiator.stop()
         self._bootstrap.round_is_due.set()
         join(self._thread, timeout)
 
     def _run(self) -> None:
-        while not self._syncer.is_stopping:
+        while not self._initiator.is_stopping:
             if self._bootstrap.is_ready and self._skipped_rounds < self._max_skipped_rounds and self._is_in_flux():
                 self._skip_round()
                 continue
-            result = self._syncer.log_errors(self.round)
+            result = self._initiator.log_errors(self.round)
             if self._bootstrap.is_ready:
-                self._syncer.log_errors(self._probe_unreachable_peer)
-                self._syncer.log_errors(self._ping_peers)
+                self._initiator.log_errors(self._probe_unreachable_peer)
+                self._initiator.log_errors(self._initiator.greet_new_peers)
             if not result or result.transferred < BULK_ENTRIES:
                 self._sleep()
 
@@ -105,7 +100,7 @@ class Gossiper:
             self._store.cache.on_no_peers()
         if not self._bootstrap.is_ready:
             return self._bootstrap_rounds.round()
-        return self._syncer.sync(peer, REQUEST_SECONDS) if peer else None
+        return self._initiator.sync(peer, REQUEST_SECONDS) if peer else None
 
     def _sleep(self) -> None:
         seconds = self._interval * self._rng.uniform(1 - JITTER, 1 + JITTER)
@@ -126,13 +121,4 @@ class Gossiper:
     def _probe_unreachable_peer(self) -> None:
         """Tries to sync with one peer that is unreachable or has left, so that it gets pushes again if it is back."""
         if peer := self._peers.pick_probe_target():
-            self._syncer.sync(peer, PROBE_SECONDS)
-
-    def _ping_peers(self) -> None:
-        """Pings the peers that have never answered, so that they learn of this node before DNS lists it.
-
-        The first call pings the joined peers, too, because releases up to 0.4.0 ignore a join.
-        """
-        if peers := self._peers.unprobed_peers() if self._has_pinged_all else self._syncer.peers_to_greet():
-            self._syncer.ping(peers, time.monotonic() + PING_BUDGET_SECONDS)
-        self._has_pinged_all = True
+            self._initiator.sync(peer, PROBE_SECONDS)

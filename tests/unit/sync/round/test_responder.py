@@ -16,10 +16,10 @@ from gossip.store.store import Store
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
-from gossip.sync.receiver import Receiver
+from gossip.sync.round.responder import Responder
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, Message, State, SyncWindow
-from tests.support.fakes import NOON, make_anti_entropy, make_store
+from tests.support.fakes import NOON, make_protocol, make_store
 
 PEER = Address("10.0.0.1", 1)
 
@@ -35,10 +35,10 @@ class Node:
         self.faults, self.metrics = FaultReporter(), Metrics()
         client = PeerClient(self.peers, None, self.faults, self.metrics)
         push = SimpleNamespace(relay=self.relayed.append)
-        self.receiver = Receiver(make_anti_entropy(self.store), client, self.bootstrap, push, voter=None)
+        self.responder = Responder(make_protocol(self.store), client, self.bootstrap, push, voter=None)
 
     def answer(self, message: Message) -> Message:
-        return codec.decode(self.receiver.answer(codec.encode(message), PEER.host))
+        return codec.decode(self.responder.answer(codec.encode(message), PEER.host))
 
 
 @pytest.fixture
@@ -48,13 +48,13 @@ def node() -> Node:
 
 def opening(*entries: tuple[bytes, Entry]) -> Message:
     """Returns the first message of an exchange by node 2."""
-    message = make_anti_entropy(make_store(2)).opening_message()
+    message = make_protocol(make_store(2)).opening_message()
     message.entries = [*entries]
     return message
 
 
 def push(*entries: tuple[bytes, Entry]) -> bytes:
-    message = make_anti_entropy(make_store(2)).ping_message()
+    message = make_protocol(make_store(2)).ping_message()
     message.entries = [*entries]
     return codec.encode(message)
 
@@ -79,7 +79,7 @@ def test_answer_to_a_push_only_says_that_it_arrived(node: Node) -> None:
 
 def repeated_push(store: Store, *entries: tuple[bytes, Entry]) -> Message:
     """Returns a push of a node, which nobody need relay."""
-    message = make_anti_entropy(store).push_message(deque())
+    message = make_protocol(store).push_message(deque())
     message.entries, message.relay_to = [*entries], NO_RELAY
     return message
 
@@ -111,7 +111,7 @@ def test_malformed_entries_are_refused_also_from_a_known_sender(node: Node) -> N
     peer, entry = make_store(2), (b"key", Entry(NOON, 2, b"v"))
     node.answer(repeated_push(peer, entry))
     with pytest.raises(codec.MalformedMessage):
-        node.receiver.answer(codec.encode(repeated_push(peer, entry)).replace(b"key", b"\xff\xff\xff"), PEER.host)
+        node.responder.answer(codec.encode(repeated_push(peer, entry)).replace(b"key", b"\xff\xff\xff"), PEER.host)
 
 
 def test_old_entries_of_a_stale_peer_are_ignored_however_often_they_arrive(node: Node) -> None:
@@ -131,7 +131,7 @@ def test_brief_answer_leaves_out_large_entries(node: Node) -> None:
     for size, sent in ((1_000, [b"k"]), (100_000, [])):
         node.store.drop_before(2 * NOON, 2 * NOON)
         node.store.merge([(b"k", Entry(NOON + 1, 3, bytes(size), encode_attributes(NOON + 60 * MICROS)))])
-        answer = codec.decode(node.receiver.answer(older, PEER.host, briefly=True))
+        answer = codec.decode(node.responder.answer(older, PEER.host, briefly=True))
         assert ([key for key, _ in answer.entries], answer.truncated) == (sent, not sent)
 
 
@@ -150,7 +150,7 @@ def test_entries_are_counted_in_each_direction(node: Node) -> None:
     there = make_store(2)
     there.put(b"theirs", b"v")
     there.put(b"theirs too", b"v")
-    node.answer(make_anti_entropy(there).push_message(deque([b"theirs", b"theirs too"])))
+    node.answer(make_protocol(there).push_message(deque([b"theirs", b"theirs too"])))
     assert (node.metrics.entries_received.total, node.metrics.entries_sent.total) == (2, 1)
 
 
@@ -187,7 +187,7 @@ def test_peer_is_recorded_with_whether_it_is_in_sync(node: Node) -> None:
     assert (state.node_id, state.in_sync, state.address) == (2, True, None)
     store = make_store(2)
     store.put(b"k", b"v")
-    peer = make_anti_entropy(store)
+    peer = make_protocol(store)
     node.answer(peer.opening_message())
     assert not node.peers.stats.latest()[0].in_sync
     peer.sync_with(node.answer)
@@ -196,5 +196,5 @@ def test_peer_is_recorded_with_whether_it_is_in_sync(node: Node) -> None:
 
 
 def test_node_does_not_record_itself_as_a_peer(node: Node) -> None:
-    node.answer(make_anti_entropy(node.store).opening_message())
+    node.answer(make_protocol(node.store).opening_message())
     assert node.peers.stats.latest() == []

@@ -22,7 +22,7 @@ from gossip.sync.wire.messages import (
     PeerTimedOut,
     PeerUnreachable,
 )
-from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_anti_entropy, make_store
+from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_protocol, make_store
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
 from tests.unit.sync.gossiping import LOST, OTHER, PEER, Answer, Node, answer_with, fail_with, peer_with
@@ -30,13 +30,13 @@ from tests.unit.sync.gossiping import LOST, OTHER, PEER, Answer, Node, answer_wi
 
 @pytest.fixture
 def fake_time(process_clock, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
-    """Replaces the monotonic clock, and the gossiper's `sleep` by one that moves the clock and returns at once."""
+    """Replaces the monotonic clock, and the gossip loop's `sleep` by one that moves the clock and returns at once."""
 
     def sleep(seconds: float) -> None:
         process_clock.now += seconds
 
     fake = SimpleNamespace(monotonic=process_clock, sleep=sleep)
-    for module in ("gossiper", "syncer", "handover", "catch_up"):
+    for module in ("round.initiator", "handover", "catch_up"):
         monkeypatch.setattr(f"gossip.sync.{module}.time", fake)
     return fake
 
@@ -46,17 +46,17 @@ def test_round_syncs_with_a_peer() -> None:
     node = Node({PEER: peer_with(there)})
     node.store.put(b"mine", b"1")
     there.put(b"theirs", b"2")
-    assert node.syncer.last_sync is None
-    node.gossiper.round()
+    assert node.initiator.last_sync is None
+    node.loop.round()
     assert node.store.fingerprint() == there.fingerprint()
     assert node.store.entries == 2
     assert node.metrics.syncs_started.totals == {"agreed": 2, "complete": 0, "partial": 0}
-    assert node.syncer.last_sync is not None
+    assert node.initiator.last_sync is not None
 
 
 def test_round_without_peers_does_nothing() -> None:
     node = Node({})
-    node.gossiper.round()
+    node.loop.round()
     assert (node.metrics.syncs_started.total, node.faults.counts) == (0, {})
 
 
@@ -64,7 +64,7 @@ def test_round_without_peers_does_nothing() -> None:
 def test_node_skips_sixty_rounds_in_a_row_during_a_bulk_load() -> None:
     checks = count()
     node = Node({PEER: peer_with(make_store(2))}, interval=0.001, in_bulk_load=lambda: next(checks) >= 0)
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: node.metrics.syncs_started.total >= 3)
     assert next(checks) >= 60
     node.stop(5)
@@ -76,22 +76,22 @@ def sync_states(node: Node) -> list[str]:
 
 def test_peer_is_not_known_to_be_in_sync_while_rounds_are_skipped() -> None:
     node = Node({PEER: peer_with(make_store(2))}, in_bulk_load=lambda: True)
-    node.gossiper.round()
+    node.loop.round()
     assert (node.bootstrap.not_ready_reason, sync_states(node)) == (None, ["in sync"])
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: sync_states(node) == ["unknown"])
     node.stop(5)
 
 
 def test_peer_with_a_full_store_is_different_after_ten_seconds(process_clock) -> None:
     node = Node({PEER: peer_with(make_store(2, StoreLimits(store_bytes=2000)))})
-    node.gossiper.round()
+    node.loop.round()
     states = sync_states(node)
     for number in range(100):
         node.store.put(b"key %d" % number, bytes(100))
     for seconds in 1, 9, 2:
         process_clock.now += seconds
-        node.gossiper.round()
+        node.loop.round()
         states += sync_states(node)
     assert states == ["in sync", "unknown", "unknown", "different"]
 
@@ -99,12 +99,12 @@ def test_peer_with_a_full_store_is_different_after_ten_seconds(process_clock) ->
 def test_peer_that_answers_pings_but_fails_each_sync_is_not_in_sync(process_clock) -> None:
     peers = {PEER: peer_with(make_store(2))}
     node = Node(peers)
-    node.gossiper.round()
+    node.loop.round()
     peers[PEER] = fail_with(PeerNoResponse("timed out"))
     states = []
     for _ in range(2):
         process_clock.now += 11
-        node.gossiper.round()
+        node.loop.round()
         node.peers.succeeded(PEER, 2)
         states += sync_states(node)
     assert states == ["unknown", "different"]
@@ -114,7 +114,7 @@ def test_new_node_copies_the_map_during_a_bulk_load() -> None:
     there = make_store(2)
     there.put(b"a", b"1")
     node = Node({PEER: peer_with(there)}, in_bulk_load=lambda: True)
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: node.bootstrap.reads.delay_reason() is None)
     assert node.store.get(b"a")
     node.stop(5)
@@ -124,7 +124,7 @@ def test_new_node_copies_the_map_during_a_bulk_load() -> None:
 def test_bootstrap_that_breaks_midway_is_continued() -> None:
     there, requests_left = make_store(2), iter(range(10))
     there.merge((b"key %d" % number, Entry(NOON, 9, b"value")) for number in range(3000))
-    answer = answer_with(make_anti_entropy(there, budget=5000))
+    answer = answer_with(make_protocol(there, budget=5000))
 
     def fail_midway(message: bytes, timeout: float) -> bytes:
         if next(requests_left, None) is None:
@@ -133,11 +133,11 @@ def test_bootstrap_that_breaks_midway_is_continued() -> None:
 
     peers: dict[Address, Answer] = {PEER: fail_midway}
     node = Node(peers)
-    node.gossiper.round()
+    node.loop.round()
     assert 0 < node.store.entries < 3000
     assert node.bootstrap.reads.delay_reason()
     peers[PEER] = answer
-    node.gossiper.round()
+    node.loop.round()
     assert (node.store.entries, node.bootstrap.reads.delay_reason()) == (3000, None)
 
 
@@ -157,7 +157,7 @@ def test_large_map_may_take_minutes_to_copy(process_clock) -> None:
     there.merge((b"key %d" % number, Entry(NOON, 9, bytes(20_000))) for number in range(1_000))
     node = Node({PEER: take(3, process_clock, peer_with(there))})
     started = process_clock.now
-    node.gossiper.round()
+    node.loop.round()
     assert process_clock.now - started > 100
     assert (node.store.entries, node.bootstrap.reads.delay_reason()) == (1000, None)
 
@@ -167,10 +167,10 @@ def test_bootstrap_leaves_a_peer_that_sends_key_by_key(process_clock, seed: int)
     slow, there = make_store(2), make_store(3)
     slow.merge((b"key %d" % number, Entry(NOON, 9, b"value")) for number in range(1_000))
     there.put(b"a", b"1")
-    slow_answer = take(1, process_clock, answer_with(make_anti_entropy(slow, budget=1)))
+    slow_answer = take(1, process_clock, answer_with(make_protocol(slow, budget=1)))
     node = Node({PEER: slow_answer, OTHER: peer_with(there)}, seed=seed)
     while node.bootstrap.reads.delay_reason():
-        node.gossiper.round()
+        node.loop.round()
     assert node.store.get(b"a")
 
 
@@ -183,7 +183,7 @@ FAILURES: dict[str, tuple[Answer, str]] = {
     "half an answer": (lambda message, _: peer_with(make_store(2))(message, _)[:-1], "malformed message"),
     "later version": (lambda message, _: message[:2] + b"\x02" + message[3:], "unknown protocol version"),
     "another cluster": (
-        lambda message, _: codec.encode(make_anti_entropy(make_store(2), "another").opening_message()),
+        lambda message, _: codec.encode(make_protocol(make_store(2), "another").opening_message()),
         "another cluster",
     ),
 }
@@ -193,16 +193,16 @@ FAILURES: dict[str, tuple[Answer, str]] = {
 def test_failure_of_a_peer_is_counted(answer: Answer, kind: str) -> None:
     node = Node({PEER: answer})
     node.peers.succeeded(PEER, node_id=2)
-    node.gossiper.round()
-    node.gossiper.round()
+    node.loop.round()
+    node.loop.round()
     assert node.faults.counts == {kind: 2}
     assert (node.metrics.syncs_started.total, node.metrics.syncs_failed.total) == (0, 2)
-    assert node.syncer.last_sync is None
+    assert node.initiator.last_sync is None
 
 
 def test_peer_that_has_not_started_yet_is_no_failure() -> None:
     node = Node({PEER: fail_with(PeerUnreachable("no route"))})
-    node.gossiper.round()
+    node.loop.round()
     assert (node.faults.counts, node.metrics.syncs_failed.total) == ({}, 0)
 
 
@@ -219,14 +219,14 @@ def test_refused_entries_are_counted_even_if_the_exchange_fails_later() -> None:
 
     node = Node({PEER: fail_at_the_second})
     node.store.put(b"mine", b"1")
-    node.gossiper.round()
+    node.loop.round()
     assert node.faults.counts == {"entry refused, future": 20, "exchange failed": 1}
 
 
 def test_withheld_value_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     node = Node({PEER: peer_with(make_store(2, StoreLimits(peer_value_bytes=3)))})
     node.store.put(b"large", b"1234")
-    node.gossiper.round()
+    node.loop.round()
     assert node.faults.counts == {"entry withheld": 2}
     assert "upgrade it, or raise its MAX_VALUE_BYTES" in logged(caplog)[0]
 
@@ -234,7 +234,7 @@ def test_withheld_value_is_logged(caplog: pytest.LogCaptureFixture) -> None:
 def test_clock_that_was_set_back_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     node = Node({})
     node.store.clock.observe(NOON + 7260 * MICROS)
-    node.gossiper.round()
+    node.loop.round()
     assert node.faults.counts == {"clock set back": 1}
     assert "peers may refuse its latest writes for a minute" in logged(caplog)[0]
 
@@ -247,17 +247,17 @@ def test_peer_has_a_second_for_its_first_response_and_two_seconds_later() -> Non
         raise PeerFault("no answer")
 
     node = Node({PEER: answer})
-    node.gossiper.round()
-    node.gossiper.round()
+    node.loop.round()
+    node.loop.round()
     assert timeouts == [1.0, 2.0]
 
 
 def test_address_of_the_node_itself_is_not_called_again() -> None:
     peers: dict[Address, Answer] = {}
     node = Node(peers)
-    peers.update({PEER: answer_with(node.anti_entropy), OTHER: peer_with(make_store(2))})
+    peers.update({PEER: answer_with(node.protocol), OTHER: peer_with(make_store(2))})
     for _ in range(20):
-        node.gossiper.round()
+        node.loop.round()
     assert node.peers.known() == [OTHER]
     assert node.faults.counts == {}
     assert node.metrics.syncs_started.total >= 19
@@ -265,7 +265,7 @@ def test_address_of_the_node_itself_is_not_called_again() -> None:
 
 def test_stopping_peer_gets_no_pushes_after_a_round_with_it() -> None:
     node = Node({PEER: peer_with(frozen_store())})
-    node.gossiper.round()
+    node.loop.round()
     assert node.metrics.syncs_started.total == 1
     assert node.peers.push_targets() == []
 
@@ -275,8 +275,8 @@ def test_stopping_node_hands_off_to_a_peer_that_stays(seed: int) -> None:
     leaving, staying = make_store(2), make_store(3)
     leaving.start_draining()
     node = Node({PEER: peer_with(leaving), OTHER: peer_with(staying)}, seed=seed)
-    node.gossiper.start()
-    wait_until(lambda: node.syncer.last_sync is not None)
+    node.loop.start()
+    wait_until(lambda: node.initiator.last_sync is not None)
     started = time.monotonic()
     node.stop_after_write(timeout=60)
     assert time.monotonic() - started < 30, "it waits for the next round"
@@ -371,7 +371,7 @@ def test_handoff_ends_early_if_no_peer_has_answered_for_two_minutes(
 ) -> None:
     node = Node({PEER: fail_with(PeerNoResponse("timed out"))}, interval=1)
     started = fake_time.monotonic()
-    node.syncer.last_sync = seconds_alone and started - seconds_alone
+    node.initiator.last_sync = seconds_alone and started - seconds_alone
     node.stop_after_write(timeout=25)
     assert fake_time.monotonic() - started == pytest.approx(tries, abs=0.2)
 
@@ -390,7 +390,7 @@ def test_new_node_pings_all_peers_once_it_has_copied_the_map() -> None:
     peers = {Address("peer", number): peer_with(make_store(number)) for number in range(2, 7)}
     node = Node(peers)
     assert {*node.peers.unprobed_peers()} == {*peers}
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: node.bootstrap.reads.is_open and not node.peers.unprobed_peers())
     assert node.metrics.syncs_started.total == 2
     node.stop(5)
@@ -407,14 +407,14 @@ def test_earlier_releases_count_a_new_node_before_it_answers_reads() -> None:
         return answer(message, timeout)
 
     node = Node({PEER: note})
-    node.gossiper.round()
+    node.loop.round()
     assert (True, "doesn't answer reads yet") in messages
 
 
 def ready_node(peers: dict[Address, Answer]) -> Node:
     """Returns a node after its bootstrap. With `process_clock`, no hold of reads times out."""
     node = Node(peers)
-    wait_until(lambda: node.gossiper.round() and node.bootstrap.reads.delay_reason() is None)
+    wait_until(lambda: node.loop.round() and node.bootstrap.reads.delay_reason() is None)
     return node
 
 
@@ -472,8 +472,8 @@ def test_paused_node_without_peers_holds_no_reads() -> None:
 def test_next_round_can_start_at_once() -> None:
     there = make_store(2)
     node = Node({PEER: peer_with(there)}, interval=3600)
-    node.gossiper.start()
-    wait_until(lambda: node.syncer.last_sync is not None)
+    node.loop.start()
+    wait_until(lambda: node.initiator.last_sync is not None)
     there.put(b"a", b"1")
     node.bootstrap.round_is_due.set()
     wait_until(lambda: node.store.get(b"a"))
@@ -483,7 +483,7 @@ def test_next_round_can_start_at_once() -> None:
 @pytest.mark.slow
 def test_handoff_does_not_wait_for_a_peer_that_has_left() -> None:
     node = Node({PEER: fail_with(PeerNoResponse("timed out"))})
-    node.peers.heard(make_anti_entropy(frozen_store()).opening_message().sender, PEER.host)
+    node.peers.heard(make_protocol(frozen_store()).opening_message().sender, PEER.host)
     started = time.monotonic()
     node.stop_after_write(timeout=60)
     assert time.monotonic() - started < 30
@@ -541,10 +541,10 @@ def test_round_that_a_stop_cancels_does_not_count_as_a_failure() -> None:
         return answer(message, timeout)
 
     node = Node({PEER: time_out_first})
-    node.gossiper.start()
+    node.loop.start()
     assert called.wait(10)
     node.stop_after_write()
     assert there.get_stored(b"late")
     release.set()
-    wait_until(lambda: not node.gossiper.alive)
+    wait_until(lambda: not node.loop.alive)
     assert node.faults.counts == {}

@@ -32,11 +32,11 @@ def test_thread_survives_unexpected_errors(monkeypatch: pytest.MonkeyPatch) -> N
         return pick()
 
     monkeypatch.setattr(node.peers, "pick", fail_to_pick)
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: node.metrics.syncs_started.total >= 5)
-    assert node.gossiper.alive
+    assert node.loop.alive
     node.stop(5)
-    wait_until(lambda: not node.gossiper.alive)
+    wait_until(lambda: not node.loop.alive)
 
 
 def test_handoff_gives_busy_peers_more_and_more_time() -> None:
@@ -58,7 +58,7 @@ def test_first_sync_tries_again_soon_however_long_the_interval_is() -> None:
     answers = [fail_with(PeerFault("no answer")), peer_with(there)]
     node = Node({PEER: lambda message, timeout: answers[min(next(calls), 1)](message, timeout)}, interval=3600)
     calls = count()
-    node.gossiper.start()
+    node.loop.start()
     wait_until(lambda: node.store.get(b"a"))
     node.stop(5)
 

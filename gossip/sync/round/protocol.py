@@ -1,8 +1,8 @@
-"""Anti-entropy: two nodes compare their Merkle trees and send each other the entries that differ.
+"""The peer protocol without I/O: makes this node's messages, and merges and answers those of its peers.
 
-A *sync* consists of one or more *comparisons*. A comparison starts at the root of the tree, and each answer
-descends one level, until a node has nothing to add. Both nodes answer by the same rules, which `MessageBuilder`
-implements and the section "Sync" of `docs/protocol.md` specifies. This module does no I/O.
+A sync consists of one or more *comparisons*. A comparison *opens* with the root of the Merkle tree, and each answer
+descends one level, until a node has nothing to add. Each message has its sender's *metadata* (`NodeMeta`). A *stale*
+node was out of sync for so long that it may hold deleted keys (`gossip.sync.staleness`).
 
 Invariants:
 
@@ -27,11 +27,9 @@ from gossip.store.store import Store
 from gossip.sync import compat
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.bootstrap.restraint import may_remove
-from gossip.sync.message_builder import MessageBuilder
+from gossip.sync.round.diff import DiffWriter
 from gossip.sync.staleness import StalenessGuard
-from gossip.sync.wire.codec import (
-    encode,
-)
+from gossip.sync.wire.codec import encode
 from gossip.sync.wire.messages import (
     MESSAGE_BUDGET,
     EvictionWatermark,
@@ -43,44 +41,17 @@ from gossip.sync.wire.messages import (
 )
 
 MAX_REQUESTS = 12
-"""Limit on the requests in one comparison of Merkle trees. The tree is four levels deep, so a correct peer needs at
-most five."""
+"""Limit on the requests in one comparison. The tree is four levels deep, so a correct peer needs at most five."""
 
 PUSH_META_TTL_MICROS = 5 * MICROS
-"""Microseconds for which pushes reuse the same metadata about this node (`NodeMeta`: its ID, clocks, limits and flags),
-so that receivers can skip decoding it again."""
+"""Microseconds for which pushes reuse the same metadata, so that peers need to decode only the entries."""
 
 Merge = Callable[[list[tuple[bytes, Entry]]], MergeResult]
 """Merges a peer's (key, entry) pairs into the store."""
 
 
-class Sync:
-    """A sync that this node begins. The caller sends each message and passes the answer back:
-
-    while sync.message:
-        sync.receive(send(sync.message))
-    """
-
-    def __init__(self, messages: Generator[Message, Message, None], result: SyncResult) -> None:
-        self.result = result
-        """The entry counts and outcome of the sync so far; updated with each answer."""
-        self.message: Message | None = next(messages)
-        """The next request to send to the peer; None once the sync with it is over. A request with `opening` set starts
-        comparing the two maps from scratch, so the caller may stop before sending it and leaves no step half done."""
-        self._messages = messages
-
-    def receive(self, answer: Message) -> None:
-        """Processes the peer's answer to `self.message`, and replaces `self.message` by the next request. Raises
-        OtherCluster."""
-        try:
-            self.message = self._messages.send(answer)
-        except StopIteration:
-            self.message = None
-
-
-class AntiEntropy:
-    """Builds this node's messages to peers, and merges and answers the messages of peers. Safe to use from any
-    thread."""
+class PeerProtocol:
+    """One node's side of syncs, pushes and pings. Safe to use from any thread."""
 
     def __init__(
         self,
@@ -107,17 +78,13 @@ class AntiEntropy:
         self._push_meta: NodeMeta | None = None
         """This node's metadata as sent in its latest push; reused for up to `PUSH_META_TTL_MICROS`."""
 
-    def begin(self, leaving: bool = False) -> Sync:
-        """Returns a new sync, which runs until both nodes are in sync or it makes no progress.
+    def sync_requests(self, result: SyncResult, leaving: bool = False) -> Generator[Message | None, Message, None]:
+        """Yields each request of a sync, and takes its answer by `send`. Updates `result`. Raises OtherCluster.
 
-        A `leaving` node may run out of time, so its sync sends a ready peer the node's most recent writes first.
+        Yields None once both nodes are in sync, or there is no progress. The caller may stop before an opening request.
         """
-        result = SyncResult()
-        return Sync(self._hand_off(result) if leaving else self._sync(result), result)
-
-    def _sync(self, result: SyncResult) -> Generator[Message, Message, None]:
-        """Yields the requests of one Merkle tree comparison after another while they make progress, and updates
-        `result`. If the last comparison was complete, records that this node has seen all deletes up to now."""
+        if leaving:
+            yield from self._send_recent_writes(result)
         again = True
         while again:
             started = self._store.clock.latest
@@ -125,11 +92,12 @@ class AntiEntropy:
         lacks_entries = self._store.capacity.is_restrained and result.merged.refused
         if result.peer and result.is_finished and not lacks_entries:
             self.staleness.on_in_sync(result.peer.sync_window, started)
+        yield None
 
-    def _hand_off(self, result: SyncResult) -> Generator[Message, Message, None]:
-        """Yields the requests of a leaving node: a ping, its recent writes, then a full sync.
+    def _send_recent_writes(self, result: SyncResult) -> Generator[Message, Message, None]:
+        """Yields a ping, and pushes of the latest writes. These go first, because a leaving node may run out of time.
 
-        A peer that is copying the map gets only the sync. A copy is fastest while whole subtrees are missing, and the
+        A peer that is copying the map gets only the ping. A copy is fastest while whole subtrees are missing, and the
         recent writes would put a key into most of them.
         """
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
@@ -140,14 +108,12 @@ class AntiEntropy:
             answer = yield message
             result.sent += len(message.entries)
             result.refused_by_peer += answer.refused
-        yield from self._sync(result)
 
     def _compare(self, message: Message, result: SyncResult) -> Generator[Message, Message, bool]:
-        """Yields the requests of one comparison of the Merkle trees. Returns whether to run another comparison.
+        """Yields the requests of one comparison. Returns whether another is needed.
 
-        Another is needed if a message left data out (`truncated`), but only if this comparison transferred more entries
-        than were refused: otherwise the next would only resend them. It is also needed if this node finds that it may
-        have missed deletes: it then drops its old entries, so the hashes that it has sent are outdated.
+        That is so if a message was truncated, unless the next comparison would only resend refused entries. It is also
+        so if this node was stale: it has dropped its old entries, so the hashes that it has sent are outdated.
         """
         progress_before = result.transferred - result.refused
         result.complete = truncated = False
@@ -162,8 +128,7 @@ class AntiEntropy:
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
-            # If the peer's reply has nothing to answer (the common case), no next request is built. The reply only
-            # stands in for one, so that the `is_empty` check below ends the loop without sending it.
+            # An empty reply, the common case, stands in for the empty answer that it would get.
             message = reply if reply.is_empty else self._answer(reply, merged, is_stale)
             result.withheld += message.withheld
             truncated = truncated or message.truncated or reply.truncated
@@ -174,8 +139,7 @@ class AntiEntropy:
         return truncated and result.transferred - result.refused > progress_before
 
     def answer(self, message: Message) -> tuple[Message, MergeResult]:
-        """Merges the entries of a peer's request. Returns the reply and the result of the merge. Raises
-        OtherCluster."""
+        """Merges a request's entries. Returns the answer and the result of the merge. Raises OtherCluster."""
         sender = message.sender
         self._merge_watermarks(message)
         merged, is_stale = self._merge(message)
@@ -190,21 +154,15 @@ class AntiEntropy:
         return reply, merged
 
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
-        """Builds the answer to a message whose entries are already merged, with the result `merged`.
-
-        If the sender `is_stale` (out of sync for so long that it may hold deleted keys), the rest of its message is
-        ignored: its Merkle tree hashes, its lists of keys with their versions, and the keys that it asks for.
-        """
-        builder = self._builder(message.sender.max_value_bytes)
+        """Returns the answer to a message whose entries are `merged`. A stale sender is told no differences."""
+        writer = self._writer(message.sender.max_value_bytes)
         if not is_stale:
-            builder.add_keys(deque(merged.changed))
-            if message.sender.fingerprint != builder.message.sender.fingerprint:
-                builder.answer(message)
-        builder.message.refused = sum(merged.refused.values())
-        # A peer that may have missed deletes gets no answer to its description of its map. Marking the reply as
-        # incomplete (`truncated`) makes that peer start comparing the maps again.
-        builder.message.truncated |= is_stale
-        return builder.message
+            writer.add_keys(deque(merged.changed))
+            if message.sender.fingerprint != writer.message.sender.fingerprint:
+                writer.answer(message)
+        writer.message.refused = sum(merged.refused.values())
+        writer.message.truncated |= is_stale  # makes the peer open another comparison
+        return writer.message
 
     def handle_push(self, message: Message, merge: Merge | None = None) -> tuple[Message, MergeResult]:
         """Merges the entries of a push. Returns the ack and the result of the merge. Raises OtherCluster.
@@ -219,8 +177,7 @@ class AntiEntropy:
     def handle_repeated_push(
         self, entries: list[tuple[bytes, Entry]], merge: Merge | None = None
     ) -> tuple[Message, MergeResult]:
-        """Merges the entries of a push whose sender metadata is identical to that of an earlier push, and so needs no
-        processing. Returns the ack and the result of the merge. `merge` replaces `Store.merge`."""
+        """Does what `handle_push` does, for a push whose metadata an earlier push has brought."""
         merged = (merge or self._store.merge)(entries) if entries else MergeResult()
         return self._ack(merged), merged
 
@@ -229,8 +186,7 @@ class AntiEntropy:
         return self._cached_ack(self._store.draining, self._bootstrap.phase is Phase.COPYING, refused)
 
     def _make_ack(self, leaving: bool, is_copying: bool, refused: int) -> Message:
-        """Returns an encoded ack for a push of which `refused` entries were refused. `leaving` says whether this node
-        is shutting down. The ack's clock readings and hash of the map are 0, so it can be cached and reused."""
+        """Returns an encoded ack. Its clock readings and its fingerprint are 0, so that it can be reused."""
         sender = NodeMeta(
             cluster=self._cluster,
             node_id=self._store.node_id,
@@ -247,14 +203,10 @@ class AntiEntropy:
         return message
 
     def _merge(self, message: Message, merge: Merge | None = None) -> tuple[MergeResult, bool]:
-        """Merges the entries of a message into the store. Returns the result, and whether the sender is stale.
-
-        A stale sender was out of sync for so long that it may hold deleted keys, so only the entries written after its
-        last sync are merged.
-        """
+        """Merges a message's entries. Returns the result, and whether the sender is stale."""
         sender, entries = message.sender, message.entries
         is_stale = self.is_stale(sender)
-        if is_stale:
+        if is_stale:  # its older entries may have been deleted since
             entries = [(key, entry) for key, entry in entries if entry.stamp > sender.sync_window.until]
         merged = (merge or self._store.merge)(entries)
         if sender.latest_time > self._store.clock.latest:
@@ -262,19 +214,13 @@ class AntiEntropy:
         return merged, is_stale
 
     def is_stale(self, sender: NodeMeta) -> bool:
-        """Returns whether a peer was disconnected for so long that it may hold deleted keys (see
-        `gossip.sync.staleness`)."""
+        """Returns whether a peer is stale."""
         # A peer that doesn't read the GC watermark would never learn from it that it must discard its old entries.
         gc_watermark = self._store.tombstones.gc_watermark if compat.drops_tombstones_early(sender) else 0
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, message: Message) -> bool:
-        """Adopts a peer's watermarks, the times up to which it has evicted cache entries and dropped tombstones, and
-        checks whether this node is stale compared with the peer.
-
-        Returns whether this node was stale (out of sync for so long that it may have missed deletes) and has dropped
-        its old entries. Raises OtherCluster.
-        """
+        """Adopts a peer's watermarks. Returns whether this node was stale, and has dropped its old entries."""
         sender = message.sender
         check_cluster(self._cluster, sender.cluster)
         eviction, gc = compat.eviction_watermark_of(sender), compat.gc_watermark_of(sender)
@@ -286,23 +232,17 @@ class AntiEntropy:
         return was_stale
 
     def opening_message(self) -> Message:
-        """Returns the first message of an anti-entropy comparison, which describes the root of this node's Merkle
-        tree."""
+        """Returns the first request of a comparison."""
         self._store.refresh()
-        builder = self._builder(self._store.limits.peer_value_bytes)
+        writer = self._writer(self._store.limits.peer_value_bytes)
         if self._name:
-            builder.message.sender = builder.message.sender._replace(name=self._name, version=__version__)
-        builder.message.opening = True
-        builder.describe(ROOT)
-        return builder.message
+            writer.message.sender = writer.message.sender._replace(name=self._name, version=__version__)
+        writer.message.opening = True
+        writer.describe(ROOT)
+        return writer.message
 
     def push_message(self, keys: deque[bytes]) -> Message:
-        """Returns a push with the entries for as many of `keys` as fit, and pops those keys from the queue.
-
-        Pushes reuse one description of this node (`NodeMeta`) for `PUSH_META_TTL_MICROS`, so that receivers need to
-        decode only the entries. It is rebuilt at once when this node's starting or leaving flag changes, or the time up
-        to which it has evicted cache entries.
-        """
+        """Returns a push with the entries for as many of `keys` as fit, and pops those keys from the queue."""
         store, sender = self._store, self._push_meta
         if not (
             sender
@@ -313,9 +253,9 @@ class AntiEntropy:
             sender = self._push_meta = self._node_meta()
         # Buffered counter increments become entries now, so that the push carries current values.
         store.flush_counters()
-        builder = self._builder(store.limits.peer_value_bytes, sender)
-        builder.add_keys(keys, is_push=True)
-        return builder.message
+        writer = self._writer(store.limits.peer_value_bytes, sender)
+        writer.add_keys(keys, is_push=True)
+        return writer.message
 
     def ping_message(self, joining: bool = False) -> Message:
         """Returns a ping: a message with only this node's metadata, which shows that the node is alive or leaving.
@@ -324,16 +264,14 @@ class AntiEntropy:
         """
         return Message(self._node_meta()._replace(joining=joining, host=self._host))
 
-    def _builder(self, max_value_bytes: int, sender: NodeMeta | None = None) -> MessageBuilder:
+    def _writer(self, max_value_bytes: int, sender: NodeMeta | None = None) -> DiffWriter:
         message = Message(sender or self._node_meta())
-        return MessageBuilder(message, self._store, self._rng, budget=self._budget, max_value_bytes=max_value_bytes)
+        return DiffWriter(message, self._store, self._rng, budget=self._budget, max_value_bytes=max_value_bytes)
 
     def _node_meta(self) -> NodeMeta:
         """Returns this node's current metadata, for the header of an outgoing message."""
         store, tombstones = self._store, self._store.tombstones
-        # The sync window (the period in which this node has seen all deletes) is read first. If this node drops its
-        # entries meanwhile because it has missed deletes, the message must not pair the new window with the old
-        # entries.
+        # Read first: if this node turns out stale meanwhile, its new window must not go out with its old entries.
         sync_window = self.staleness.announced()
         starting = not self._bootstrap.is_ready
         return NodeMeta(

@@ -33,7 +33,7 @@ from tests.support.fakes import (
     exchange_between,
     filled,
     items_of,
-    make_anti_entropy,
+    make_protocol,
     make_store,
     over_the_wire,
 )
@@ -76,14 +76,14 @@ def test_empty_node_gets_everything(mine: int, theirs: int) -> None:
 def test_one_difference_among_many_keys_costs_little() -> None:
     here, there = filled(1, 20_000), filled(2, 20_000)
     here.put(b"key7", b"changed")
-    peer, sizes = make_anti_entropy(there), list[int]()
+    peer, sizes = make_protocol(there), list[int]()
 
     def send(message: Message) -> Message:
         answer, _ = peer.answer(message)
         sizes.extend((len(codec.encode(message)), len(codec.encode(answer))))
         return answer
 
-    assert make_anti_entropy(here).sync_with(send).in_sync
+    assert make_protocol(here).sync_with(send).in_sync
     assert len(sizes) <= 2 * 4
     assert sum(sizes) < 2000
 
@@ -111,7 +111,7 @@ def test_2000_keys_in_one_leaf_are_synced_in_one_exchange(mine: int, theirs: int
 
 def test_other_cluster_is_refused_on_either_side() -> None:
     store = make_store(2)
-    ours, theirs = make_anti_entropy(make_store(1), "ours"), make_anti_entropy(store, "theirs")
+    ours, theirs = make_protocol(make_store(1), "ours"), make_protocol(store, "theirs")
     message = ours.opening_message()
     message.entries = [(b"k", Entry(NOON, 1, b"v"))]
     with pytest.raises(OtherCluster, match="'ours' and 'theirs'"):
@@ -125,7 +125,7 @@ def test_message_describes_its_sender() -> None:
     store = make_store(7, StoreLimits(peer_value_bytes=44), FakeWallClock(NOON))
     store.merge([(b"k", Entry(NOON + 5, 2, b"v"))])
     store.start_draining()
-    message = make_anti_entropy(store, "here").opening_message()
+    message = make_protocol(store, "here").opening_message()
     assert message.opening
     described = NodeMeta("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
     assert message.sender == described._replace(
@@ -153,14 +153,14 @@ def test_entries_from_the_future_are_refused() -> None:
 
 def test_exchange_is_complete_although_the_peer_is_written_to() -> None:
     here, there = filled(1, 10), make_store(2)
-    send = over_the_wire(make_anti_entropy(there))
+    send = over_the_wire(make_protocol(there))
 
     def send_and_write(message: Message) -> Message:
         reply = send(message)
         there.put(b"another", b"%d" % there.clock.latest)
         return reply
 
-    result = make_anti_entropy(here).sync_with(send_and_write)
+    result = make_protocol(here).sync_with(send_and_write)
     assert (result.label, result.peer_has_everything) == ("complete", True)
 
 
@@ -170,9 +170,7 @@ def test_unfinished_exchange_is_partial() -> None:
 
 @pytest.mark.slow
 def test_message_keeps_to_its_budget() -> None:
-    answer, _ = make_anti_entropy(filled(2, 5000), budget=5000).answer(
-        make_anti_entropy(make_store(1)).opening_message()
-    )
+    answer, _ = make_protocol(filled(2, 5000), budget=5000).answer(make_protocol(make_store(1)).opening_message())
     assert answer.truncated
     assert 4000 < len(codec.encode(answer)) < 5200
 
@@ -181,14 +179,14 @@ def test_entry_larger_than_the_budget_is_sent_alone() -> None:
     there = make_store(2)
     for key in (b"a", b"b"):
         there.put(key, bytes(5000))
-    answer, _ = make_anti_entropy(there, budget=1000).answer(make_anti_entropy(make_store(1)).opening_message())
+    answer, _ = make_protocol(there, budget=1000).answer(make_protocol(make_store(1)).opening_message())
     assert [len(entry.value or b"") for _, entry in answer.entries] == [5000]
     assert answer.truncated
 
 
 def test_truncated_message_begins_with_a_random_entry() -> None:
-    store, opening = filled(2, 500), make_anti_entropy(make_store(1)).opening_message()
-    answers = [make_anti_entropy(store, budget=100, seed=seed).answer(opening)[0] for seed in range(20)]
+    store, opening = filled(2, 500), make_protocol(make_store(1)).opening_message()
+    answers = [make_protocol(store, budget=100, seed=seed).answer(opening)[0] for seed in range(20)]
     assert len({answer.entries[0][0] for answer in answers}) > 10
 
 
@@ -205,8 +203,8 @@ def test_truncated_messages_still_sync_everything(budget: int, mine: int, theirs
 
 def test_caller_can_end_an_exchange_early() -> None:
     here, there = filled(1, 500), make_store(2)
-    send = over_the_wire(make_anti_entropy(there, budget=1000))
-    assert not make_anti_entropy(here, budget=1000).sync_with(send, more=lambda: False).in_sync
+    send = over_the_wire(make_protocol(there, budget=1000))
+    assert not make_protocol(here, budget=1000).sync_with(send, more=lambda: False).in_sync
     assert 0 < there.entries < 500
 
 
@@ -215,27 +213,27 @@ def key_digest_of(keys: range, partial: bool) -> Message:
     entry = Entry(NOON, 99, b"value")
     names = [b"key%d" % number for number in keys]
     listed = {key: KeyVersion(entry.stamp, fingerprint(key, entry) & 0xFFFF_FFFF) for key in names}
-    message = make_anti_entropy(make_store(1)).opening_message()
+    message = make_protocol(make_store(1)).opening_message()
     message.key_digests = [KeyDigest(ROOT, listed, partial)]
     return message
 
 
 @pytest.mark.parametrize(("partial", "sent"), [(False, {b"key3", b"key4"}), (True, set())])
 def test_only_a_whole_key_digest_shows_what_the_peer_lacks(partial: bool, sent: set[bytes]) -> None:
-    answer, _ = make_anti_entropy(filled(2, 5)).answer(key_digest_of(range(3), partial))
+    answer, _ = make_protocol(filled(2, 5)).answer(key_digest_of(range(3), partial))
     assert {key for key, _ in answer.entries} == sent
     assert answer.wants == []
 
 
 def test_partial_key_digest_without_differences_is_answered_by_a_key_digest() -> None:
-    answer, _ = make_anti_entropy(filled(2, 5)).answer(key_digest_of(range(0), partial=True))
+    answer, _ = make_protocol(filled(2, 5)).answer(key_digest_of(range(0), partial=True))
     assert [sorted(listing.keys) for listing in answer.key_digests] == [[b"key%d" % number for number in range(5)]]
 
 
 def test_peer_that_always_wants_more_gets_12_requests() -> None:
-    insatiable = make_anti_entropy(make_store(2)).opening_message()
+    insatiable = make_protocol(make_store(2)).opening_message()
     insatiable.wants = [b"key1", b"unknown"]
-    assert make_anti_entropy(filled(1, 3)).sync_with(lambda _: insatiable).requests == 12
+    assert make_protocol(filled(1, 3)).sync_with(lambda _: insatiable).requests == 12
 
 
 @pytest.mark.parametrize("busy", [False, True])
@@ -244,7 +242,7 @@ def test_refused_entries_are_not_sent_again_and_again(busy: bool) -> None:
     here, there = make_store(1, wall=IN_AN_HOUR), make_store(2)
     for number in range(500):
         here.put(b"%d" % number, b"value")
-    send = over_the_wire(make_anti_entropy(there, budget=1000))
+    send = over_the_wire(make_protocol(there, budget=1000))
 
     def write_and_send(message: Message) -> Message:
         if busy:
@@ -252,8 +250,8 @@ def test_refused_entries_are_not_sent_again_and_again(busy: bool) -> None:
         return send(message)
 
     comparisons = iter(range(100))
-    anti_entropy = make_anti_entropy(here, budget=1000)
-    result = anti_entropy.sync_with(write_and_send, more=lambda: next(comparisons, None) is not None)
+    protocol = make_protocol(here, budget=1000)
+    result = protocol.sync_with(write_and_send, more=lambda: next(comparisons, None) is not None)
     assert result.refused_by_peer == result.sent > 0
     assert result.requests <= 24
 
@@ -272,9 +270,9 @@ def test_repeated_key_digests_of_one_subtree_are_answered_once() -> None:
     """A small message may have 100,000 empty key digests. Each would read the whole store."""
     store = CountingStore(1)
     store.put(b"k", b"value")
-    hostile = make_anti_entropy(make_store(2, StoreLimits(peer_value_bytes=0))).opening_message()
+    hostile = make_protocol(make_store(2, StoreLimits(peer_value_bytes=0))).opening_message()
     hostile.key_digests *= 1000
-    make_anti_entropy(store).answer(codec.decode(codec.encode(hostile)))
+    make_protocol(store).answer(codec.decode(codec.encode(hostile)))
     assert store.reads < 10
 
 
@@ -282,10 +280,11 @@ def test_leaving_node_sends_its_latest_writes_first() -> None:
     here, there = filled(1, 2000), filled(2, 5)
     for number in [*range(30), *[29] * 50]:
         here.put(b"late%d" % number, b"write")
-    send = over_the_wire(make_anti_entropy(there, budget=1000))
-    exchange = make_anti_entropy(here, budget=1000).begin(leaving=True)
+    send = over_the_wire(make_protocol(there, budget=1000))
+    requests = make_protocol(here, budget=1000).sync_requests(SyncResult(), leaving=True)
+    message = next(requests)
     for _ in range(3):  # the first request is a ping
-        exchange.receive(send(exchange.message))
+        message = requests.send(send(message))
     assert all(there.get_stored(b"late%d" % number) for number in range(20, 30))
 
 
@@ -293,12 +292,13 @@ def test_leaving_node_sends_a_copying_peer_whole_subtrees_without_comparing_thei
     here, there = filled(1, 500), make_store(2)
     here.recent_writes = lambda: [key for key, _ in here.items()][::10]
     copying = Bootstrap(Membership(lambda: [Address("here", 1)], (), random.Random(1)))
-    send, compared = over_the_wire(make_anti_entropy(there, bootstrap=copying)), 0
-    exchange = make_anti_entropy(here).begin(leaving=True)
-    while exchange.message:
-        answer = send(exchange.message)
-        compared += sum(len(digest.keys) for digest in (*exchange.message.key_digests, *answer.key_digests))
-        exchange.receive(answer)
+    send, compared = over_the_wire(make_protocol(there, bootstrap=copying)), 0
+    requests = make_protocol(here).sync_requests(SyncResult(), leaving=True)
+    message = next(requests)
+    while message:
+        answer = send(message)
+        compared += sum(len(digest.keys) for digest in (*message.key_digests, *answer.key_digests))
+        message = requests.send(answer)
     assert (there.key_count, compared) == (500, 0)
 
 
@@ -307,12 +307,13 @@ def test_leaving_node_sends_all_writes_that_were_never_pushed_before_it_compares
     here, there, messages = make_store(1), make_store(2), []
     here.outbox.start(lambda: None)
     here.put_all({b"%d" % number: (b"", b"") for number in range(12_000)})
-    send = over_the_wire(make_anti_entropy(there))
+    send = over_the_wire(make_protocol(there))
 
-    exchange = make_anti_entropy(here).begin(leaving=True)
-    while exchange.message:
-        messages.append(exchange.message)
-        exchange.receive(send(exchange.message))
+    requests = make_protocol(here).sync_requests(SyncResult(), leaving=True)
+    message = next(requests)
+    while message:
+        messages.append(message)
+        message = requests.send(send(message))
     pushed = [key for message in messages if not message.opening for key, _ in message.entries]
     assert len(pushed) == 12_000
     assert messages[-1].opening
@@ -321,7 +322,7 @@ def test_leaving_node_sends_all_writes_that_were_never_pushed_before_it_compares
 def test_pushes_repeat_their_sender_metadata_for_some_seconds() -> None:
     wall = FakeWallClock()
     store = make_store(1, wall=wall)
-    node = make_anti_entropy(store)
+    node = make_protocol(store)
     first = node.push_message(deque()).sender
     store.put(b"k", b"v")
     wall.now += 4 * MICROS
@@ -333,7 +334,7 @@ def test_pushes_repeat_their_sender_metadata_for_some_seconds() -> None:
 def test_next_push_says_that_the_cache_was_flushed_or_that_the_node_is_leaving() -> None:
     wall = FakeWallClock()
     store = make_store(1, wall=wall)
-    node = make_anti_entropy(store)
+    node = make_protocol(store)
     wall.now += 3600 * MICROS  # by then, no node of an earlier release can be there
     assert node.push_message(deque()).sender.eviction_watermark == EvictionWatermark(0, 0)
     store.flush_cache()
@@ -345,7 +346,7 @@ def test_next_push_says_that_the_cache_was_flushed_or_that_the_node_is_leaving()
 
 def test_each_push_has_the_latest_additions_to_a_counter() -> None:
     store = make_store(1)
-    node, key = make_anti_entropy(store), shard_key_of(COUNTER, store.node_id, b"hits")
+    node, key = make_protocol(store), shard_key_of(COUNTER, store.node_id, b"hits")
     for total in (b"1", b"2", b"3"):
         store.add(b"hits", 1)
         ((_, entry),) = node.push_message(deque([key])).entries
@@ -362,7 +363,7 @@ def test_counter_keeps_its_total_until_the_write_that_restarts_it_arrives(value:
     restart = [(b"hits", Entry(NOON + MICROS, 3, value))]
 
     here.merge(restart)
-    there.merge(make_anti_entropy(here).push_message(queued).entries)
+    there.merge(make_protocol(here).push_message(queued).entries)
     assert there.get(b"hits").value == b"3"
 
     there.merge(restart)
@@ -374,5 +375,5 @@ def test_push_of_an_increment_brings_the_value_to_which_it_adds() -> None:
     here.outbox.start(wake=lambda: None)
     here.merge([(b"hits", Entry(NOON, 3, b"100"))])
     here.add(b"hits", 1)
-    there.merge(make_anti_entropy(here).push_message(deque(here.outbox.take())).entries)
+    there.merge(make_protocol(here).push_message(deque(here.outbox.take())).entries)
     assert there.get(b"hits").value == b"101"
