@@ -35,7 +35,7 @@ from typing import Any, NamedTuple, TypeVar
 from gossip.atomic.deltas import Entries, find_bases
 from gossip.atomic.errors import AtomicFailed, EntriesRefused, KeysBusy, NoConsent, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
-from gossip.atomic.messages import NODE_COUNTS, Request, Step, Vote
+from gossip.atomic.messages import NODE_COUNTS, Step, Vote, VoteRequest
 from gossip.atomic.participant import Participant, checksums, entry_keys
 from gossip.atomic.reservations import LEASE_SECONDS, MAX_HOLD_SECONDS, Reservations
 from gossip.atomic.turns import Turns
@@ -93,7 +93,7 @@ class Bases(NamedTuple):
 class Ask(NamedTuple):
     """Sends a request to peers, and waits. The result has the replies and failures that came before the deadline."""
 
-    request: Request
+    request: VoteRequest
     entry_keys: Sequence[bytes]
     """The keys whose stored entries travel with the request."""
     awaited: Collection[Address]
@@ -402,7 +402,7 @@ class Coordinator:
         """
         node, store = self._node, self._node.store
         self._lease_end = node.now() + LEASE_SECONDS
-        request = Request(Step.RESERVE, self._command_id, self._ballot, self._keys, checksums(store, self._keys))
+        request = VoteRequest(Step.RESERVE, self._command_id, self._ballot, self._keys, checksums(store, self._keys))
         self._asked.update(voters)
         replies: Replies = {}
         if None in voters:
@@ -456,8 +456,8 @@ class Coordinator:
                 request, entry_keys(self._node.store, self._differing), (), peers, self._deadline, self._shown_time
             )
 
-    def _release_request(self) -> Request:
-        return Request(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
+    def _release_request(self) -> VoteRequest:
+        return VoteRequest(Step.RELEASE, self._command_id, self._ballot, self._keys, checksums=[0] * len(self._keys))
 
     def _commit(self, written: Collection[bytes], bases: Bases | None) -> Steps[Commit]:
         """Sends the written keys' entries to all peers, and releases the keys."""

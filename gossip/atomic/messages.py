@@ -33,7 +33,7 @@ class Step(IntEnum):
     """Ends the reservation. The request that commits a command is a release that carries the command's writes."""
 
 
-class Request(NamedTuple):
+class VoteRequest(NamedTuple):
     """A coordinator's request to reserve or release keys."""
 
     step: Step
@@ -81,14 +81,14 @@ def keys_that_fit(keys: Iterable[bytes], beside: Collection[bytes] = ()) -> set[
     return fitting
 
 
-def encode_request(request: Request) -> bytes:
+def encode_request(request: VoteRequest) -> bytes:
     """Returns the content of the atomic section for a request."""
     head = _REQUEST.pack(request.step, request.command_id, request.ballot, len(request.keys))
     records = map(_KEY.pack, request.checksums, map(len, request.keys))
     return b"".join((head, *records, *request.keys))
 
 
-def decode_request(data: bytes) -> Request:
+def decode_request(data: bytes) -> VoteRequest:
     """Returns the request in an atomic section. Raises MalformedMessage."""
     try:
         step, command_id, ballot, count = _REQUEST.unpack_from(data)
@@ -98,7 +98,7 @@ def decode_request(data: bytes) -> Request:
             keys.append(data[end : end + length])
             checksums.append(checksum)
             end += length
-        request = Request(Step(step), command_id, ballot, keys, checksums)
+        request = VoteRequest(Step(step), command_id, ballot, keys, checksums)
     except (struct.error, ValueError) as error:
         raise MalformedMessage(f"the request of an atomic command is malformed: {error}") from None
     if end != len(data) or count > MAX_KEYS or not all(keys):

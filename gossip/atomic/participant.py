@@ -18,7 +18,7 @@ from contextlib import AbstractContextManager
 from zlib import crc32
 
 from gossip.atomic.deltas import Entries, rebuild_commit
-from gossip.atomic.messages import NO, NODE_COUNTS, YES, Request, Step, Vote, decode_request, encode_vote
+from gossip.atomic.messages import NO, NODE_COUNTS, YES, Step, Vote, VoteRequest, decode_request, encode_vote
 from gossip.atomic.reservations import Holder, Reservations
 from gossip.atomic.turns import Turns
 from gossip.store.entries.entry import Entry
@@ -92,7 +92,7 @@ class Participant:
                 vote = vote._replace(differing=differing, is_truncated=bool(queue) or len(entries) < len(needed))
         return encode_vote(vote), entries
 
-    def vote(self, node_id: int, request: Request) -> Vote:
+    def vote(self, node_id: int, request: VoteRequest) -> Vote:
         """Reserves or releases the keys of a request from the coordinator `node_id`, without comparing entries."""
         holder = Holder(node_id, request.command_id, request.ballot)
         if request.step is Step.RELEASE:

@@ -35,7 +35,7 @@ _MIN_IDLE_SECONDS = 1.0
 in flight."""
 
 
-class Verdict(Enum):
+class AcceptDecision(Enum):
     """A server's decision about the next client in its listen backlog."""
 
     ACCEPT = auto()
@@ -56,7 +56,7 @@ class Capacity:
 
     def decide(
         self, accepted: Collection[socket.socket], polled: Iterable[ClientConnection]
-    ) -> tuple[Verdict, list[ClientConnection]]:
+    ) -> tuple[AcceptDecision, list[ClientConnection]]:
         """Returns the verdict on the next client, and the connections that the server must close first.
 
         `accepted` are the sockets of all open connections but rejected ones. `polled` are the event loop's connections.
@@ -68,13 +68,13 @@ class Capacity:
             finished = [each for each in polled if each.lingering and each.socket in accepted and not each.has_input()]
         if len(accepted) - len(finished) < self._max_open:
             self._last_accept = now
-            return Verdict.ACCEPT, finished
+            return AcceptDecision.ACCEPT, finished
         full_seconds = now - self._last_accept
         may_evict = full_seconds >= _EVICT_AFTER_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
         if may_evict and (idle := self._longest_idle(polled, now)):
-            return Verdict.REPLACE, [idle]
+            return AcceptDecision.REPLACE, [idle]
         may_wait = limits.queues_clients and full_seconds < limits.request_seconds
-        return Verdict.WAIT if may_wait else Verdict.REJECT, []
+        return AcceptDecision.WAIT if may_wait else AcceptDecision.REJECT, []
 
     def _longest_idle(self, polled: Iterable[ClientConnection], now: MonotonicSeconds) -> ClientConnection | None:
         """Returns the connection that has been idle for longest; None if each may have a request in flight."""

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 from gossip.net.blocking import blocking_allowed
-from gossip.net.capacity import Capacity, Verdict, cap_to_selector, defer_accept, max_rejected
+from gossip.net.capacity import AcceptDecision, Capacity, cap_to_selector, defer_accept, max_rejected
 from gossip.net.connection import ClientConnection
 from gossip.net.errors import NeedsThread, Takeover
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
@@ -239,13 +239,13 @@ class Server(socketserver.ThreadingTCPServer):
         verdict, to_close = self._capacity.decide(self._connections, self._poller.connections)
         for connection in to_close:
             self._close(connection)
-        if verdict is Verdict.WAIT:
+        if verdict is AcceptDecision.WAIT:
             self._poller.pause_accepting(_RETRY_SECONDS)
             return
         limit = {"limit": self.limits.connections}
-        if verdict is Verdict.REPLACE:
+        if verdict is AcceptDecision.REPLACE:
             log.warning("idle connections are closed, because there are too many", extra=limit)
-        elif verdict is Verdict.REJECT:
+        elif verdict is AcceptDecision.REJECT:
             log.warning("connections are rejected, because there are too many", extra=limit)
         try:
             client, address = self.get_request()
@@ -258,10 +258,10 @@ class Server(socketserver.ThreadingTCPServer):
         # Descriptors from `_first_spare` up are kept for the rest of the process. The OS assigns the lowest free
         # number, so getting one of them means that all lower ones are in use.
         if client.fileno() >= self._first_spare:
-            if verdict is not Verdict.REJECT:
+            if verdict is not AcceptDecision.REJECT:
                 self._warn_about_files()
             self._reject(connection, max_others=0)
-        elif verdict is Verdict.REJECT:
+        elif verdict is AcceptDecision.REJECT:
             self._reject(connection, max_others=max_rejected(self.limits))
         else:
             self._add(connection)

@@ -22,7 +22,7 @@ from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
 from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
 from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.peer_client import PeerClient, Reply, id_question, parse_stats
+from gossip.sync.peers.peer_client import PeerClient, TimedReply, id_question, parse_stats
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness, ask_readiness
 from gossip.sync.wire.codec import MalformedMessage, with_padding
 from gossip.sync.wire.messages import (
@@ -194,7 +194,7 @@ class PeerCheck:
             found[f"the peer {stats['name']} at {address}" if stats.get("name") else f"the peer {address}"] = stats
         return found
 
-    def contact(self, address: Address, padding_bytes: int = 0) -> Reply:
+    def contact(self, address: Address, padding_bytes: int = 0) -> TimedReply:
         """Sends a peer a message that has only node metadata and padding, and returns the reply.
 
         Raises PeerFault.
@@ -279,7 +279,7 @@ class PeerCheck:
         return f"a program listens there, but {fault}"
 
 
-def check_reply(subject: str, reply: Reply, settings: Settings) -> Finding:
+def check_reply(subject: str, reply: TimedReply, settings: Settings) -> Finding:
     """Checks a peer's cluster name, clock skew and maximum value size. Returns a diagnosis labelled `subject`."""
     peer, offset = reply.message.sender, reply.offset / MICROS
     if peer.cluster != settings.cluster_name:

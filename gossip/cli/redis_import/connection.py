@@ -58,7 +58,7 @@ class _NotResp(Exception):
     """The source's reply is not RESP."""
 
 
-class Connection:
+class SourceConnection:
     """A connection to the source. Its methods raise SourceError, after which it can only be closed."""
 
     def __init__(self, url: RedisUrl, timeout: float = TIMEOUT_SECONDS) -> None:

@@ -11,9 +11,9 @@ from gossip.cli.redis_import.connection import (
     TIMEOUT_SECONDS,
     TOO_LONG,
     Command,
-    Connection,
     ErrorReply,
     Reply,
+    SourceConnection,
 )
 from gossip.cli.redis_import.keys import MEMORY_SAMPLES, Key
 from gossip.cli.redis_import.source_types import SOURCE_TYPES
@@ -41,7 +41,7 @@ class Server:
         """Connects and logs in. Refuses Sentinel and Cluster, and with WrongUsage a Gossipcar node."""
         self.url = url
         self._database = 0
-        self._connection = Connection(url, timeout)
+        self._connection = SourceConnection(url, timeout)
         try:
             self._connection.log_in()
             self._check_kind()

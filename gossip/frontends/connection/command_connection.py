@@ -85,7 +85,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
             Client(port.wait, record, port.report_missing_acks, lambda: self._waiting.await_acks())
         )
         self._keyspace = executor.replica_for(NONE)
-        """The local replica, for the handlers of the commands that `replica_for` has allowed."""
+        """The local replica, for the handlers of the commands that `await_access` has allowed."""
         self._pipeline = pipeline = executor.pipeline
         self._states = states = States()
         self._account = account = Account(port.memory, self._disconnect, lambda: self._waiting.send_progress())
@@ -171,7 +171,7 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
         if command is None or self._memory.total > self._memory.tight_bytes:
             return False
         try:
-            self._executor.replica_for(READ)
+            self._executor.await_access(READ)
         except NeedsThread:
             return False
         label, handler, args, key = command

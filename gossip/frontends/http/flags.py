@@ -21,7 +21,8 @@ from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
-from gossip.keyspace.effect import NONE, READ
+from gossip.keyspace.effect import READ
+from gossip.net.blocking import require_worker
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -91,7 +92,8 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
     name = _name(key)
     entry = services.executor.replica_for(READ).get(key)
     size = max(request.head.framing.length or 0, len(entry.value or b"") if entry else 0)
-    services.executor.replica_for(NONE, is_slow=size > _EVENT_LOOP_BYTES)
+    if size > _EVENT_LOOP_BYTES:
+        require_worker()
     try:
         _check_context(request)
         if entry is None:

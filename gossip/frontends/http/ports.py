@@ -8,7 +8,7 @@ from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, Router
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.limits import PEER_LIMITS, client_limits
-from gossip.net.http.connection import Connection, LoggedConnection
+from gossip.net.http.connection import HttpConnection, LoggedConnection
 from gossip.net.http.server import HttpServer
 from gossip.net.listen import open_servers
 from gossip.security.credentials import Credentials
@@ -35,7 +35,7 @@ def open_client_port(settings: Settings, services: ApiServices, credentials: Cre
         shapes=router.shapes,
         limits=client_limits(settings),
         requests=services.metrics.requests,
-        connection_class=LoggedConnection if settings.access_log else Connection,
+        connection_class=LoggedConnection if settings.access_log else HttpConnection,
         before_serving=services.before_serving,
     )
     return open_servers(

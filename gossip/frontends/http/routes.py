@@ -44,7 +44,7 @@ from gossip.frontends.http.transfer import cursor_limit, export_records, import_
 from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
 from gossip.frontends.http.watch import watch
 from gossip.frontends.http.writes import json_limit, report_refusal, value_limit
-from gossip.keyspace.effect import NONE
+from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.request_cache import ShapeRules
@@ -295,7 +295,7 @@ def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Respo
     def answer(request: Request) -> Response:
         try:
             if is_slow and (is_slow is True or is_slow(request.head)):
-                services.executor.replica_for(NONE, is_slow=True)
+                require_worker()
             if takes_values and services.store.cache.is_overfull and _may_be_large(request.head):
                 services.executor.await_room()
             return handler(services, request)

@@ -27,12 +27,13 @@ from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, read, values
 from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
-from gossip.frontends.memcached.parser import Line, MemcachedParser, Request, match_get, match_set
+from gossip.frontends.memcached.parser import Line, MemcachedParser, ParsedCommand, match_get, match_set
 from gossip.frontends.services import Services
-from gossip.keyspace.effect import IN_PLACE, NONE, OVERWRITE, READ, Effect, Traits
+from gossip.keyspace.effect import IN_PLACE, OVERWRITE, READ, Effect, Traits
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
+from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.server import Server
 from gossip.observability.metrics import OTHER_METHOD
@@ -50,7 +51,7 @@ _TRAITS = {
 }
 
 
-class MemcachedConnection(CommandConnection[Request, Reply]):
+class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
     """One memcached client's connection: handles its login, dispatches its commands, and streams long replies."""
 
     disconnected = "memcached client disconnected"
@@ -63,7 +64,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
 
-    def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
+    def _dispatch(self, request: ParsedCommand) -> Reply | Pending[Reply]:
         line, command, value = request
         call = self._call
         if line.spec:
@@ -100,7 +101,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
 
-    def _may_follow(self, request: Request) -> bool:
+    def _may_follow(self, request: ParsedCommand) -> bool:
         line, command, value = request
         if not line.spec or line.batches or isinstance(command, CommandError) or value is None:
             return False
@@ -125,13 +126,13 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
     def _effect(self, spec: CommandSpec, command: Command) -> Effect:
         if spec.refine_effect is None:
             return spec.effect
-        self._executor.replica_for(spec.effect)  # the effect may depend on the key's value
+        self._executor.await_access(spec.effect)  # the effect may depend on the key's value
         return spec.refine_effect(self._items, command)
 
     def _refuse_oversized(self, spec: CommandSpec, command: Command) -> NoReturn:
         """Raises CommandError for a command whose value the parser has skipped."""
         if spec.overwrites(command):
-            self._executor.replica_for(OVERWRITE)
+            self._executor.await_access(OVERWRITE)
             self._items.discard(command.key)
         raise CommandError(TOO_LARGE)
 
@@ -157,11 +158,11 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
 
         `batches` yields the read as several command lines, each with some of the keys.
         """
-        self._executor.replica_for(NONE, is_slow=True)
+        require_worker()
         for part in batches():  # validates all keys first: an error can't follow values that were sent
             keys = part.parse().keys
             self._call.keys = self._call.keys or keys
-        self._executor.replica_for(READ)
+        self._executor.await_access(READ)
 
         def value_replies() -> Iterator[Reply]:
             for part in batches():
@@ -221,7 +222,7 @@ class MemcachedConnection(CommandConnection[Request, Reply]):
             self._port.report_refusal(self._call.label, reply.decode())
         return (reply, b"\r\n")
 
-    def _shed(self, request: Request) -> bool:
+    def _shed(self, request: ParsedCommand) -> bool:
         return not request.line.is_noreply
 
     def _error(self, status: int, message: str) -> Reply:

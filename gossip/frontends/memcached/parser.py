@@ -147,7 +147,7 @@ def _data_length(args: list[bytes], at: int) -> int | None:
     return int(named[0]) if named and _NUMBER(named[0]) and int(named[0]) >= 0 else None
 
 
-class Request(NamedTuple):
+class ParsedCommand(NamedTuple):
     """A parsed memcached command, with its value."""
 
     line: Line
@@ -180,7 +180,7 @@ def match_set(buffer: bytes, position: int, max_value_bytes: int) -> tuple[bytes
     return None
 
 
-class MemcachedParser(Parser[Request]):
+class MemcachedParser(Parser[ParsedCommand]):
     """Turns the bytes of one memcached connection into requests."""
 
     def __init__(self, max_value_bytes: int, is_authenticated: Callable[[], bool]) -> None:
@@ -189,7 +189,7 @@ class MemcachedParser(Parser[Request]):
         self._max_value_bytes = max_value_bytes
         self._is_authenticated = is_authenticated
 
-    def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
+    def _parse(self) -> Generator[ParsedCommand | NeedsMemory | None, None, None]:
         while True:
             while not self._begin_command():
                 yield None
@@ -200,17 +200,17 @@ class MemcachedParser(Parser[Request]):
                 yield from self._read_request()
             del request  # so that an idle connection does not keep its last value in memory
 
-    def _match_get_or_set(self) -> Request | None:
+    def _match_get_or_set(self) -> ParsedCommand | None:
         """Consumes and returns a single-key `get` or a complete small `set`, the most common commands; or else None."""
         if get := match_get(self._buffer, self._position):
             self._position = get.end()
-            return Request(_GET_LINE, Command(b"get", (get[1],)))
+            return ParsedCommand(_GET_LINE, Command(b"get", (get[1],)))
         if (found := match_set(self._buffer, self._position, self._max_value_bytes)) and self._is_authenticated():
             key, value, flags, exptime, self._position = found
-            return Request(_SET_LINE, Command(b"set", (key,), flags=flags, exptime=exptime), value)
+            return ParsedCommand(_SET_LINE, Command(b"set", (key,), flags=flags, exptime=exptime), value)
         return None
 
-    def _read_request(self) -> Generator[Request | NeedsMemory | None, None, None]:
+    def _read_request(self) -> Generator[ParsedCommand | NeedsMemory | None, None, None]:
         """Parses and yields one request. A refused write is yielded before its data block, which is then discarded."""
         line = _split((yield from self._read_command_line()))
         command = _parse_line(line)
@@ -228,7 +228,7 @@ class MemcachedParser(Parser[Request]):
                 if (yield from self._read(2)) != b"\r\n":
                     command = CommandError(b"CLIENT_ERROR bad data chunk")
         self.is_within_command = False
-        yield Request(line, command, value)
+        yield ParsedCommand(line, command, value)
         if value is None and line.length is not None:
             yield from self._skip(line.length + len(b"\r\n"))
 

@@ -13,13 +13,13 @@ from typing import Any
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.peer.exchange import answer_small
 from gossip.net.errors import NeedsThread
-from gossip.net.http.connection import Connection, HttpHost
+from gossip.net.http.connection import HttpConnection, HttpHost
 from gossip.net.http.response import HttpError
 from gossip.sync.wire.http_heads import encode_response_head, match_usual_head
 from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES
 
 
-class PeerPortConnection(Connection):
+class PeerPortConnection(HttpConnection):
     """Passes a small message on straight from the received bytes, and serves other requests like any connection."""
 
     def __init__(self, services: ApiServices, client: socket.socket, address: Any, server: HttpHost) -> None:

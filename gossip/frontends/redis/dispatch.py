@@ -20,6 +20,7 @@ from gossip.keyspace.effect import READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
+from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
@@ -40,15 +41,16 @@ class CommandRunner:
     def run(self, command: CommandSpec, args: Args) -> Reply | Pending[Reply]:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
-        executor.replica_for(effect)  # the estimate may read the keys
+        executor.await_access(effect)  # the estimate may read the keys
         work = command.argument_work(args)
         if command.value_work:
             value_work = command.work_on_values(database, args, work)
             executor.pipeline.spend(value_work)
             work += value_work
         is_slow = is_slow_work(work)
+        if is_slow:
+            require_worker()
         if is_slow or self._memory.total > self._memory.tight_bytes:
-            executor.replica_for(effect, is_slow)
             self.acquire_memory(command, args, is_slow)
         if not command.is_on_database:
             return self.call(command, args)
@@ -61,7 +63,7 @@ class CommandRunner:
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:
         """Acquires the memory that a command will need. Blocks, or raises NeedsThread or WriteRefused."""
         if command.memory:
-            self._executor.replica_for(READ, is_slow)  # the estimate reads the keys
+            self._executor.await_access(READ, is_slow)  # the estimate reads the keys
             self.acquire_bytes(command.memory(self._session.database, args), is_slow)
 
     def acquire_bytes(self, size: int, is_slow: bool) -> None:

@@ -161,7 +161,7 @@ class TransactionRunner:
 
     def _plan(self, transaction: Transaction) -> Plan:
         # Planning reads the keys.
-        self._executor.replica_for(transaction.effect, is_slow_work(transaction.argument_work))
+        self._executor.await_access(transaction.effect, is_slow_work(transaction.argument_work))
         try:
             return transaction.plan(self._session.database, self._watched.versions)
         except WriteRefused as error:
@@ -171,7 +171,7 @@ class TransactionRunner:
 
     def _acquire_memory(self, transaction: Transaction, plan: Plan) -> None:
         """Acquires memory for a transaction's writes and replies. Blocks, or raises NeedsThread."""
-        self._executor.replica_for(plan.effect, plan.is_slow)
+        self._executor.await_access(plan.effect, plan.is_slow)
         size = sum(plan.sizes.values())
         by_key: dict[bytes, int] = {}
         reads: defaultdict[bytes, Counter[bytes]] = defaultdict(Counter)

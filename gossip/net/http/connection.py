@@ -53,7 +53,7 @@ class _Parked(NamedTuple):
     """When the request began to arrive, in seconds on the monotonic clock."""
 
 
-class Connection(PipelinedConnection):
+class HttpConnection(PipelinedConnection):
     """Reads HTTP requests and answers them in order."""
 
     server: HttpHost
@@ -296,10 +296,10 @@ def _internal_error() -> Response:
     return text_response(500, "the node failed to process the request; see its log")
 
 
-class LoggedConnection(Connection):
+class LoggedConnection(HttpConnection):
     """A connection that writes one line to the access log for each response.
 
-    The subclass only observes: requests take the same code path as on a plain `Connection`.
+    The subclass only observes: requests take the same code path as on a plain `HttpConnection`.
     """
 
     def __init__(self, client: socket.socket, address: Any, server: HttpHost) -> None:

@@ -38,7 +38,7 @@ def _join_small(chunks: Sequence[bytes | memoryview]) -> Iterator[tuple[bytes | 
 
 
 class PipelinedConnection(TlsConnection):
-    """Receives HTTP requests and sends responses in order. The subclass `Connection` produces the responses."""
+    """Receives HTTP requests and sends responses in order. The subclass `HttpConnection` produces the responses."""
 
     def __init__(self, client: socket.socket, address: Any, server: Host) -> None:
         super().__init__(client, address, server)

@@ -8,7 +8,7 @@ parser takes longer than a whole GET.
 from collections.abc import Callable
 from http.server import ThreadingHTTPServer
 
-from gossip.net.http.connection import Connection
+from gossip.net.http.connection import HttpConnection
 from gossip.net.http.request import Router
 from gossip.net.http.request_cache import RequestCache, ShapeRules
 from gossip.net.limits import Limits, MemoryBudgets
@@ -27,7 +27,7 @@ class HttpServer(Server, ThreadingHTTPServer):
         route: Router,
         limits: Limits,
         requests: RequestMetrics | None = None,
-        connection_class: ConnectionClass = Connection,
+        connection_class: ConnectionClass = HttpConnection,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
         shapes: ShapeRules = ShapeRules(),  # noqa: B008 - immutable

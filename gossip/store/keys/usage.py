@@ -40,7 +40,7 @@ _PREFIX = re.compile(
 
 
 @dataclass(slots=True)
-class Group:
+class KeyTotals:
     """The totals of some keys: of one prefix, or of the whole map."""
 
     prefix: bytes = b""
@@ -70,8 +70,8 @@ class LargeKey(NamedTuple):
 class Usage(NamedTuple):
     """The result of `measure_usage`. It is not a snapshot: keys may change during the walk."""
 
-    total: Group
-    prefixes: list[Group]
+    total: KeyTotals
+    prefixes: list[KeyTotals]
     """The prefixes with the most bytes, the largest first."""
     largest: list[LargeKey]
     """The keys with the largest values, the largest first."""
@@ -82,7 +82,7 @@ def measure_usage(store: Store, top: int = 20) -> Usage:
 
     Takes a few seconds per million keys, so it must run on a worker thread.
     """
-    total, groups, largest = Group(), dict[bytes, Group](), list[LargeKey]()
+    total, groups, largest = KeyTotals(), dict[bytes, KeyTotals](), list[LargeKey]()
     cursor = 0
     while True:
         keys, cursor = store.scan(cursor, _BATCH_KEYS)
@@ -91,7 +91,7 @@ def measure_usage(store: Store, top: int = 20) -> Usage:
             if prefix not in groups:
                 if len(groups) >= MAX_GROUPS:
                     groups = {group.prefix: group for group in _largest_groups(groups, MAX_GROUPS // 2)}
-                groups[prefix] = Group(prefix)
+                groups[prefix] = KeyTotals(prefix)
             groups[prefix].add(size, is_evictable)
             total.add(size, is_evictable)
             value_bytes = len(entry.value or b"")
@@ -109,7 +109,7 @@ def _measure(store: Store, keys: list[bytes]) -> list[tuple[bytes, Entry, int]]:
     return [(key, entry, stored_bytes(store, key, entry)) for key in keys if (entry := store.get(key))]
 
 
-def _largest_groups(groups: dict[bytes, Group], count: int) -> list[Group]:
+def _largest_groups(groups: dict[bytes, KeyTotals], count: int) -> list[KeyTotals]:
     return heapq.nlargest(count, groups.values(), key=lambda group: (group.size, group.prefix))
 
 

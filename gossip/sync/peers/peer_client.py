@@ -38,7 +38,7 @@ _MAX_CACHED_ACKS = 10_000
 log = logging.getLogger("gossipcar.gossip")
 
 
-class Reply(NamedTuple):
+class TimedReply(NamedTuple):
     """A peer's response, with the latency and the clock offset that its timing shows."""
 
     message: Message
@@ -70,7 +70,7 @@ class PeerClient:
         """Cache of each peer's last ack of a push: its bytes, the snapshot of the peer list at that time (a newer
         snapshot invalidates it), and the decoded message."""
 
-    def send(self, address: Address, message: Message, timeout: float) -> Reply:
+    def send(self, address: Address, message: Message, timeout: float) -> TimedReply:
         """Sends a message to a peer, and returns its reply.
 
         `timeout` is in seconds. Raises PeerFault. The caller reports the fault with `failed` if the peer caused it.
@@ -81,7 +81,7 @@ class PeerClient:
         round_trip = self._now() - began
         reply = self._read(address, message, answer)
         self.metrics.entries_sent.add(len(message.entries))
-        return Reply(reply, round_trip, reply.sender.time - wall - round(round_trip * 500_000))
+        return TimedReply(reply, round_trip, reply.sender.time - wall - round(round_trip * 500_000))
 
     def read_ack(self, address: Address, push: Message, encoded: bytes) -> Message:
         """Returns a peer's ack of a push, and updates the membership with it. Raises PeerFault."""

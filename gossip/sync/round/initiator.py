@@ -10,7 +10,7 @@ from gossip.parsing.address import Address
 from gossip.store.store import Store
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS
-from gossip.sync.peers.peer_client import PeerClient, Reply
+from gossip.sync.peers.peer_client import PeerClient, TimedReply
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.messages import PeerFault, PeerIsSelf, SyncResult
 
@@ -69,7 +69,7 @@ class Initiator:
         result = SyncResult()
         requests = self._protocol.sync_requests(result, leaving)
         message = next(requests)
-        fastest: Reply | None = None
+        fastest: TimedReply | None = None
         has_asked_size = False
         began = time.monotonic()
         try:

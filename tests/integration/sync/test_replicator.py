@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from gossip.atomic.coordinator import Ask
-from gossip.atomic.messages import Request, Step
+from gossip.atomic.messages import Step, VoteRequest
 from gossip.atomic.round_trip import RoundTrip
 from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.net.blocking import blocking_allowed
@@ -265,7 +265,7 @@ def test_request_of_an_atomic_command_is_not_dropped_behind_a_full_queue(monkeyp
     """Its coordinator would take the peer for failed, and go on without it."""
     monkeypatch.setattr(links, "MAX_QUEUED_BYTES", 0)
     with peer_ports(1) as ([peer], _), Writer([peer]) as node:
-        ask = Ask(Request(Step.RESERVE, 1, ballot=1, keys=[b"k"], checksums=[0]), [], [peer], [], deadline=0)
+        ask = Ask(VoteRequest(Step.RESERVE, 1, ballot=1, keys=[b"k"], checksums=[0]), [], [peer], [], deadline=0)
         round_trip = RoundTrip(ask, make_protocol(node.store))
         node.steps.append(partial(round_trip.start, node.replicator.send))
         node.replicator.wake()

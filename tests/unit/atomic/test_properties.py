@@ -5,7 +5,7 @@ from contextlib import suppress
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.atomic.messages import Request, Step, Vote, decode_request, decode_vote, encode_request, encode_vote
+from gossip.atomic.messages import Step, Vote, VoteRequest, decode_request, decode_vote, encode_request, encode_vote
 from gossip.clock import MICROS
 from gossip.keyspace.keyspace import is_absent, is_present
 from gossip.store.entries.attributes import PERSISTENT, encode_attributes, expiry_of, replace_expiry
@@ -19,7 +19,7 @@ numbers = st.integers(0, 2**64 - 1)
 
 @given(st.sampled_from(Step), numbers, numbers, st.dictionaries(st.binary(min_size=1, max_size=9), numbers, max_size=4))
 def test_request_survives_encoding(step, command_id, ballot, checksums):
-    request = Request(step, command_id, ballot, [*checksums], [*checksums.values()])
+    request = VoteRequest(step, command_id, ballot, [*checksums], [*checksums.values()])
     assert decode_request(encode_request(request)) == request
 
 
@@ -31,7 +31,7 @@ def test_vote_survives_encoding(answer, floor, differing, is_truncated):
 
 @given(st.integers(0, 45), st.binary(max_size=12), st.integers(0, 45))
 def test_damaged_message_is_malformed_or_consistent(start, inserted, end):
-    valid = encode_request(Request(Step.RESERVE, 1, 2, [b"a", b"bc"], [3, 4]))
+    valid = encode_request(VoteRequest(Step.RESERVE, 1, 2, [b"a", b"bc"], [3, 4]))
     damaged = valid[:start] + inserted + valid[end:]
     with suppress(MalformedMessage):
         assert encode_request(decode_request(damaged)) == damaged

@@ -13,7 +13,7 @@ from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync.peers.peer_client import Reply
+from gossip.sync.peers.peer_client import TimedReply
 from gossip.sync.wire.messages import Message, NodeMeta
 from tests.support.commands import doctor
 from tests.support.fakes import exchange_between, make_store, text_of
@@ -21,8 +21,12 @@ from tests.unit.frontends.http.api import Api
 from tests.unit.whole_node import running
 
 
-def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False) -> Reply:
-    return Reply(Message(NodeMeta(cluster, 1, 0, 0, 0, max_value_bytes, leaving)), 0.0042, round(offset * 1_000_000))
+def reply(
+    cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**20, leaving: bool = False
+) -> TimedReply:
+    return TimedReply(
+        Message(NodeMeta(cluster, 1, 0, 0, 0, max_value_bytes, leaving)), 0.0042, round(offset * 1_000_000)
+    )
 
 
 @pytest.mark.parametrize(
@@ -44,7 +48,7 @@ def reply(cluster: str = "mine", offset: float = 0.0, max_value_bytes: int = 2**
          "0.0 ms"),
     ],
 )  # fmt: skip
-def test_reply_is_compared_with_the_settings(answer: Reply, finding: str) -> None:
+def test_reply_is_compared_with_the_settings(answer: TimedReply, finding: str) -> None:
     level, subject, text = check_reply("a peer", answer, load_settings({}, {"CLUSTER_NAME": "mine"}))
     assert (subject, f"{level}: {text}") == ("a peer", finding)
 

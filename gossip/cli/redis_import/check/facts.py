@@ -17,7 +17,7 @@ MANY_MEMBERS = 100_000
 
 
 @dataclass
-class Group:
+class KeyGroup:
     """Keys that have something in common, with the largest or else the first of them as an example."""
 
     keys: int = 0
@@ -62,19 +62,19 @@ class Facts:
     unread: str = ""
     """The error that ended the scan early; empty if the scan is complete."""
 
-    stored: defaultdict[Kind, Group] = field(default_factory=lambda: defaultdict(Group))
+    stored: defaultdict[Kind, KeyGroup] = field(default_factory=lambda: defaultdict(KeyGroup))
     """The keys that a node takes. Sizes are those of key and value in the map."""
     names: Names = field(default_factory=Names)
     """The stored keys by prefix."""
-    near_limit: Group = field(default_factory=Group)
+    near_limit: KeyGroup = field(default_factory=KeyGroup)
     """Importable keys whose value is near or over MAX_VALUE_BYTES. The sizes count only the values, not the keys."""
-    crowded: Group = field(default_factory=Group)
+    crowded: KeyGroup = field(default_factory=KeyGroup)
     """The collections with more than `MANY_MEMBERS`. The sizes count members."""
     over_limit: int = 0
     """The number of stored keys whose value is over MAX_VALUE_BYTES."""
-    refused_types: defaultdict[str, Group] = field(default_factory=lambda: defaultdict(Group))
+    refused_types: defaultdict[str, KeyGroup] = field(default_factory=lambda: defaultdict(KeyGroup))
     """The keys of the types that a node lacks, by the name that TYPE returns."""
-    obstacles: defaultdict[Obstacle, Group] = field(default_factory=lambda: defaultdict(Group))
+    obstacles: defaultdict[Obstacle, KeyGroup] = field(default_factory=lambda: defaultdict(KeyGroup))
     """The other keys that no settings let a node take, or that the survey could not read."""
 
     @property

@@ -18,7 +18,7 @@ from gossip.cli.doctor import OK, WRONG, Finding, ok, warning, wrong
 from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
 from gossip.cli.redis_import.check.cache import FEW_BYTES, FEW_KEYS
-from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, Group, Kind
+from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, KeyGroup, Kind
 from gossip.cli.redis_import.keys import Obstacle
 from gossip.config.settings import SCRIPTS_NEED_LUPA, Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
@@ -58,7 +58,7 @@ _REMEDIES = {
 """The advice for keys that can't be imported, by the reason. For other reasons, the advice is to rename the keys."""
 
 
-class Verdict(NamedTuple):
+class CheckResult(NamedTuple):
     """The result of a check: its findings, its last line, and its exit status."""
 
     findings: list[Finding]
@@ -73,7 +73,7 @@ class _Advice(NamedTuple):
     setting: str = ""
 
 
-def judge(facts: Facts, settings: Settings) -> Verdict:
+def judge(facts: Facts, settings: Settings) -> CheckResult:
     """Returns whether the surveyed workload fits nodes with these settings, and what to do if it doesn't."""
     value_bytes = _advised_value_bytes(facts) if facts.over_limit else settings.max_value_bytes
     eviction = [*_check_eviction(facts, settings)]
@@ -93,7 +93,7 @@ def judge(facts: Facts, settings: Settings) -> Verdict:
         *totals,
         *map(_Advice, facts.names.check()),
     ]
-    return Verdict([each.finding for each in advice], *_conclude(advice))
+    return CheckResult([each.finding for each in advice], *_conclude(advice))
 
 
 def _conclude(advice: Sequence[_Advice]) -> tuple[str, int]:
@@ -323,7 +323,7 @@ class _Load(NamedTuple):
         return f"{_size(self.size)} in {count(self.keys, 'key')}, {fill:.0%} of the map{by_number}"
 
 
-def _load_of(groups: Mapping[Kind, Group], policy: EvictionPolicy) -> _Load:
+def _load_of(groups: Mapping[Kind, KeyGroup], policy: EvictionPolicy) -> _Load:
     """Returns the room that these keys will take. `policy` is that of the keys outside CACHE_PREFIXES."""
     keys = size = evictable = 0
     for kind, group in groups.items():
@@ -437,7 +437,7 @@ def _some(names: Sequence[str]) -> str:
     return ", ".join(names[:_SHOWN]) + (f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else "")
 
 
-def _examples(group: Group) -> str:
+def _examples(group: KeyGroup) -> str:
     return f"the key {group.example}" if group.keys == 1 else f"{group.keys:,} keys such as {group.example}"
 
 

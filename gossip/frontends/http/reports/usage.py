@@ -9,7 +9,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.effect import READ
 from gossip.net.http.request import Request
 from gossip.net.http.response import Response
-from gossip.store.keys.usage import Group, Usage, measure_usage
+from gossip.store.keys.usage import KeyTotals, Usage, measure_usage
 from gossip.store.store import Store
 
 
@@ -40,7 +40,7 @@ _walks = _SharedWalks()
 
 def report_usage(services: ApiServices, request: Request) -> Response:
     """Returns JSON with the map's totals, its largest key prefixes, and the keys with the largest values."""
-    services.executor.replica_for(READ)
+    services.executor.await_access(READ)
     total, prefixes, largest = _walks.measure(services.store)
     request.acquire_memory(max_json_bytes(keys=[large.key for large in largest]))
     return json_response(
@@ -56,5 +56,5 @@ def report_usage(services: ApiServices, request: Request) -> Response:
     )
 
 
-def _totals(group: Group) -> dict[str, Any]:
+def _totals(group: KeyTotals) -> dict[str, Any]:
     return {"keys": group.keys, "bytes": group.size, "unevictableBytes": group.unevictable_size}

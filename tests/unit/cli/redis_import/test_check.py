@@ -6,7 +6,7 @@ import re
 import pytest
 
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.facts import Group, Kind
+from gossip.cli.redis_import.check.facts import KeyGroup, Kind
 from gossip.cli.redis_import.check.survey import parse_calls
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.cli.redis_import.keys import Key, Obstacle
@@ -66,7 +66,7 @@ def test_refused_command_does_not_fit(name):
 
 def test_sorted_sets_fit_with_a_warning_about_queues():
     empty_queue, without_statistics = server(calls={"zadd": 5, "zrangebyscore": 900, "zrem": 5}), server(calls=None)
-    without_statistics.stored[Kind(SORTED_SET, True)] = Group(1, 100)
+    without_statistics.stored[Kind(SORTED_SET, True)] = KeyGroup(1, 100)
     assert outcome(empty_queue) == FITS
     for facts in empty_queue, without_statistics:
         assert about("queues", facts) == [
@@ -101,7 +101,7 @@ def test_statistics_that_lack_the_application_are_unknown():
 
 
 def test_keys_that_were_not_seen_are_unknown():
-    hidden = server(obstacles={Obstacle.FORBIDDEN: Group(1)})
+    hidden = server(obstacles={Obstacle.FORBIDDEN: KeyGroup(1)})
     for facts in (server(sessions=0), hidden, server(unread="the server refuses SCAN")):
         assert outcome(facts) == (4, "unknown whether it fits, because of: keys")
         assert about("size", facts) == about("TTLs", facts) == []
@@ -258,7 +258,7 @@ def test_only_the_keys_outside_the_cache_prefixes_have_to_fit(sessions, cached, 
 
 
 def test_value_near_the_limit_fits_with_a_warning():
-    facts = server(near_limit=Group(2, 0, Key(3, b"options", "string"), 900_000))
+    facts = server(near_limit=KeyGroup(2, 0, Key(3, b"options", "string"), 900_000))
     assert about("values", facts) == [
         "warning 2 near the limit; the largest is 'options' (db 3) with 900,000 bytes: split it, or set "
         "MAX_VALUE_BYTES=2Mi"
@@ -267,7 +267,7 @@ def test_value_near_the_limit_fits_with_a_warning():
 
 
 def test_largest_limit_for_values_needs_more_memory():
-    (line,) = about("values", server(near_limit=Group(1, 0, Key(0, b"tags", "set"), 9_000_000), over_limit=1))
+    (line,) = about("values", server(near_limit=KeyGroup(1, 0, Key(0, b"tags", "set"), 9_000_000), over_limit=1))
     assert line.endswith("set MAX_VALUE_BYTES=16Mi, which needs 128Mi more as the sidecar's memory limit")
 
 
@@ -299,7 +299,7 @@ def test_workload_fits_with_the_advised_settings(seed):
         facts, limit = server(**workload), load_settings({}, environ).max_value_bytes
         facts.stored[Kind(STRING, True)].add(None, largest)
         if largest >= 0.8 * limit:
-            facts.near_limit, facts.over_limit = Group(1, 0, None, largest), int(largest > limit)
+            facts.near_limit, facts.over_limit = KeyGroup(1, 0, None, largest), int(largest > limit)
         return outcome(facts, **environ)
 
     environ = rng.choice([{}, {"MAX_STORE_BYTES": "3Mi"}, {"MAX_STORE_BYTES": "64Ki", "MAX_VALUE_BYTES": "4Ki"}])

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gossip.net.http.connection import Connection, LoggedConnection
+from gossip.net.http.connection import HttpConnection, LoggedConnection
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.limits import Limits
@@ -221,14 +221,14 @@ def test_access_log_truncates_long_keys(access_log: pytest.LogCaptureFixture) ->
     ]
 
 
-@pytest.mark.parametrize("connection_class", [Connection, LoggedConnection])
-def test_closed_connection_takes_no_memory(connection_class: type[Connection]) -> None:
+@pytest.mark.parametrize("connection_class", [HttpConnection, LoggedConnection])
+def test_closed_connection_takes_no_memory(connection_class: type[HttpConnection]) -> None:
     """A connection must be in no reference cycle, because `gc.freeze` hides existing objects from the cycle
     collector.
     """
-    connections: list[weakref.ref[Connection]] = []
+    connections: list[weakref.ref[HttpConnection]] = []
 
-    def watched(*arguments: Any) -> Connection:
+    def watched(*arguments: Any) -> HttpConnection:
         connection = connection_class(*arguments)
         connections.append(weakref.ref(connection))
         return connection

@@ -7,7 +7,7 @@ from unittest.mock import patch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.net.http.connection import Connection
+from gossip.net.http.connection import HttpConnection
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.unit.net.http.serving import GET, PUT, bodies, echo
@@ -45,7 +45,7 @@ def test_responses_do_not_depend_on_the_chunks(requests: list[bytes], sizes: lis
     server = HttpServer("127.0.0.1", 0, lambda _: echo, Limits())
     server.server_close()
     client, raw = ScriptedSocket(), b"".join(requests)
-    connection = Connection(cast(Any, client), ("127.0.0.1", 1), server)
+    connection = HttpConnection(cast(Any, client), ("127.0.0.1", 1), server)
     while raw:
         for size in sizes:
             client.arrived, raw = raw[:size], raw[size:]

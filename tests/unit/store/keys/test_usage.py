@@ -6,7 +6,7 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
-from gossip.store.keys.usage import Group, LargeKey, key_prefix, measure_usage
+from gossip.store.keys.usage import KeyTotals, LargeKey, key_prefix, measure_usage
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 
@@ -48,8 +48,8 @@ def test_usage_counts_live_values_and_each_counter_once() -> None:
     exchange_between(store, peer)
     wall.now += MICROS
     usage = measure_usage(store, top=2)
-    assert usage.prefixes == [Group(b"cache:", 2, 1121, 1007), Group(b"hits:", 1, 96, 96)]
-    assert usage.total == Group(b"", 3, 1217, 1103)
+    assert usage.prefixes == [KeyTotals(b"cache:", 2, 1121, 1007), KeyTotals(b"hits:", 1, 96, 96)]
+    assert usage.total == KeyTotals(b"", 3, 1217, 1103)
     assert usage.largest == [LargeKey(1000, b"cache:b", False), LargeKey(100, b"cache:a", True)]
 
 
@@ -60,5 +60,5 @@ def test_large_prefix_is_exact_among_thousands_of_small_ones() -> None:
         store.put(bytes(rng.choices(b"abcdefghijklmnopqrstuvwxyz", k=10)) + b":x", b"")
         store.put(b"big:%04d" % number, bytes(12))
     usage = measure_usage(store)
-    assert (usage.prefixes[0], len(usage.prefixes)) == (Group(b"big:", 5_000, 100_000, 100_000), 20)
-    assert usage.total == Group(b"", 10_000, 160_000, 160_000)
+    assert (usage.prefixes[0], len(usage.prefixes)) == (KeyTotals(b"big:", 5_000, 100_000, 100_000), 20)
+    assert usage.total == KeyTotals(b"", 10_000, 160_000, 160_000)
