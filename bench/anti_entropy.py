@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from bench.common import argument_parser, verdict
 from gossip.config import settings
-from gossip.node import Node
+from gossip.node import open_node
 from gossip.parsing.address import Address
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.store import Store
@@ -122,8 +122,8 @@ class Pair:
 
     def __init__(self, n: int, traffic: Traffic) -> None:
         self._traffic = traffic
-        self._node = Node(settings.load_settings(SETTINGS, {}))
-        self._remote = self._node.store
+        self._node = open_node(settings.load_settings(SETTINGS, {}), {})
+        self._remote = self._node.storage.store
         self._local = Store(1, limits=self._remote.limits)
         self._n = n
         self._start = self._local.clock.wall() - 10_000_000
@@ -131,7 +131,7 @@ class Pair:
             store.merge((key(number), Entry(self._start + number % 1000, 3, value(number))) for number in range(n))
             store.fingerprint()
         gc.freeze()  # Otherwise a garbage collection of all entries could fall into a measured sync.
-        server = self._node.servers["peers"][0]
+        server = self._node.ports.servers["peers"][0]
         server.start()
         self._address = Address("127.0.0.1", server.port)
         self._post = transport.Transport(2**24).post

@@ -25,7 +25,7 @@ from bench.servers import secret_file
 from bench.workloads import http_reply
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
 from gossip.config import settings
-from gossip.node import Node
+from gossip.node import open_node
 from gossip.store.entries.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -43,10 +43,10 @@ def run_full_node(peer_port: int, client_port: int, count: int) -> None:
     """Runs a node with `count` entries in this process, until the process is killed."""
     flags = {"client_port": str(client_port), "peer_port": str(peer_port), "max_store_bytes": str(STORE_BYTES)}
     sys.setswitchinterval(GIL_SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
-    node = Node(settings.load_settings(flags, {"PEER_SECRET_FILE": os.environ["PEER_SECRET_FILE"]}))
-    now = node.store.clock.wall()
-    node.store.merge((b"key-%07d" % number, Entry(now + number, 2, b"v" * 100)) for number in range(count))
-    node.store.put(b"key", b"v" * 100)
+    node = open_node(settings.load_settings(flags, {"PEER_SECRET_FILE": os.environ["PEER_SECRET_FILE"]}), {})
+    now = node.storage.store.clock.wall()
+    node.storage.store.merge((b"key-%07d" % number, Entry(now + number, 2, b"v" * 100)) for number in range(count))
+    node.storage.store.put(b"key", b"v" * 100)
     node.start()
     threading.Event().wait()
 

@@ -28,9 +28,9 @@ import requests
 
 from bench.common import argument_parser, print_cells
 from bench.measurement import cpu_seconds
-from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS
-from gossip.frontends.peer.port import PEER_ROUTES
+from gossip.frontends.peer.exchange import PEER_ROUTES
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
@@ -332,7 +332,7 @@ def cases(node: RunningNode, count: int) -> Iterator[tuple[int, Case, int, tuple
     yield node.client_port, http("GET /map?k=kept", "for comparison"), node.client_port, HTTP_PROBES
     for routes, found, port in (
         (CLIENT_ROUTES, http_cases(), node.client_port),
-        (PEER_ROUTES, peer_cases(), node.peer_port),
+        ((*HEALTH_ROUTES, *PEER_ROUTES), peer_cases(), node.peer_port),
     ):
         assert found.keys() == {(route.method, route.path) for route in routes}, "add a case for each route"
         for group in found.values():

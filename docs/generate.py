@@ -20,7 +20,7 @@ from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
-from gossip.node import Node
+from gossip.node import open_node
 from gossip.observability.near_limit import Limit
 
 DOCS = Path(__file__).parent
@@ -66,17 +66,17 @@ def routes() -> Table:
 def metrics() -> Table:
     """Returns the metrics that a node serves, once it has a sample of each."""
     ports = dict.fromkeys(("CLIENT_PORT", "PEER_PORT", "REDIS_PORT", "MEMCACHED_PORT"), "0")
-    node = Node(load_settings({}, {**ports, "CLIENT_HOST": "127.0.0.1", "PEER_HOST": "127.0.0.1"}))
+    node = open_node(load_settings({}, {**ports, "CLIENT_HOST": "127.0.0.1", "PEER_HOST": "127.0.0.1"}), {})
     node.start()
     try:
-        node.metrics.refused_commands.add("redis", "lpush")
-        node.faults.report("sample", "", is_expected=True)
+        node.context.metrics.refused_commands.add("redis", "lpush")
+        node.context.faults.report("sample", "", is_expected=True)
         for port, request in (("clients", b"GET /stats HTTP/1.0"), ("redis", b"PING"), ("memcached", b"version")):
-            with socket.create_connection(("127.0.0.1", node.servers[port][0].port), 30) as connection:
+            with socket.create_connection(("127.0.0.1", node.ports.servers[port][0].port), 30) as connection:
                 connection.sendall(request + b"\r\n\r\n"[: 4 if port == "clients" else 2])
                 connection.shutdown(socket.SHUT_WR)
                 connection.makefile("rb").read()
-        with urlopen(f"http://127.0.0.1:{node.servers['peers'][0].port}/metrics", timeout=30) as response:
+        with urlopen(f"http://127.0.0.1:{node.ports.servers['peers'][0].port}/metrics", timeout=30) as response:
             text = response.read().decode()
     finally:
         node.stop()

@@ -148,7 +148,7 @@ class KeysRefused(Exception):
     """Another command has one of the keys, so this one should wait for the key's release. Nothing was written."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(frozen=True)
 class LocalNode:
     """The parts of the node on which a coordinator runs."""
 

@@ -10,9 +10,10 @@ The replicator's thread calls `step`, so a job needs no thread while it waits fo
 """
 
 import math
+import random
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -34,14 +35,20 @@ from gossip.atomic.coordinator import (
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
+from gossip.atomic.folding import Folder
 from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
+from gossip.atomic.participant import Participant
+from gossip.atomic.reservations import Reservations
 from gossip.atomic.round_trip import RoundTrip, Send
+from gossip.atomic.turns import Turns
 from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
+from gossip.store.store import Store
+from gossip.sync.peers.membership import Membership
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
 from gossip.sync.round.protocol import PeerProtocol
@@ -61,8 +68,10 @@ _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 
 @dataclass(frozen=True, kw_only=True)
 class Environment:
-    """The threads and links that a scheduler uses, which a simulation replaces."""
+    """The clocks, threads, links and locks that atomic commands use, which a simulation replaces."""
 
+    now: Callable[[], MonotonicSeconds]
+    rng: random.Random
     send: Send
     """Sends pushes. Called from `Scheduler.step` or an ack callback. Ack callbacks must run on the scheduler's thread,
     and be followed by a step."""
@@ -70,6 +79,10 @@ class Environment:
     """Makes the scheduler's thread call `Scheduler.step` soon. Thread-safe."""
     start_thread: Callable[[Callable[[], None]], object]
     """Calls a function on another thread."""
+    mutex: AbstractContextManager[object]
+    consents: Callable[[Collection[bytes], int], bool]
+    """`Participant` explains `mutex` and `consents`."""
+    isolate: Callable[[Collection[bytes]], AbstractContextManager[object]]
     keys_are_locked: Callable[[], bool]
     """Whether `LocalNode.isolate` may block now."""
     cpu_seconds: Callable[[], float]
@@ -103,8 +116,15 @@ class _Running:
 class Scheduler:
     """Runs the atomic commands of this node's clients. Only one thread calls `step`; other methods are thread-safe."""
 
-    def __init__(self, node: LocalNode, protocol: PeerProtocol, environment: Environment) -> None:
-        self._node = node
+    def __init__(self, store: Store, peers: Membership, protocol: PeerProtocol, environment: Environment) -> None:
+        """Assembles the parts of this package."""
+        now, rng = environment.now, environment.rng
+        reservations, turns = Reservations(now), Turns(store.node_id, now)
+        participant = Participant(
+            store, reservations, turns, protocol, environment.mutex, self.on_release, environment.consents
+        )
+        self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
+        self.folder = Folder(store, peers, self.submit, now, rng)
         self._protocol = protocol
         self._environment = environment
         self._submitted: deque[Job] = deque()
@@ -162,7 +182,7 @@ class Scheduler:
         for running in [*self._running]:
             round_trip = running.round_trip
             if round_trip and round_trip.is_answered:
-                self._node.turns.note_round_trip(now - running.sent_at)
+                self.node.turns.note_round_trip(now - running.sent_at)
                 self._resume(running, round_trip.replies())
             elif now >= running.resume_at or running.has_executed:
                 self._resume(running, round_trip.replies() if round_trip else {})
@@ -181,7 +201,7 @@ class Scheduler:
             self._ping_at = now + PING_SECONDS
             ping = [self._protocol.ping_message()]
             codec.cache_encodings(ping)
-            for address in healthy_peers(self._node.peers):
+            for address in healthy_peers(self.node.peers):
                 self._environment.send(address, ping, lambda _: None)
         elif self._ping_at == math.inf:  # the first job has just begun to wait
             self._ping_at = now + PING_SECONDS
@@ -201,7 +221,7 @@ class Scheduler:
             self._start(group, now)
 
     def _start(self, group: Group, now: MonotonicSeconds) -> None:
-        node = self._node
+        node = self.node
         deadline = max(min([job.deadline for job in group.jobs]), now + MIN_ATTEMPT_SECONDS)
         is_contended = node.turns.is_contended(group.keys)
         run = partial(self._run, group)
@@ -246,7 +266,7 @@ class Scheduler:
     def _proceed(self, running: _Running, progress: _Progress) -> None:
         if isinstance(progress, RoundTrip):
             progress.start(self._environment.send)
-            running.round_trip, running.sent_at, running.resume_at = progress, self._node.now(), progress.deadline
+            running.round_trip, running.sent_at, running.resume_at = progress, self.node.now(), progress.deadline
             if progress.is_answered:
                 self._resume(running, progress.replies())
         elif isinstance(progress, Execute):
@@ -255,7 +275,7 @@ class Scheduler:
             progress.is_granted = self._queue.extend_group(running.group, progress.keys)
             self._resume(running, {})
         elif isinstance(progress, Sleep):
-            running.resume_at = self._node.now() + progress.seconds
+            running.resume_at = self.node.now() + progress.seconds
         else:
             self._end(running, progress)
 
@@ -269,7 +289,7 @@ class Scheduler:
         if execution.is_done:
             self._resume(running, {})
         else:
-            running.awaits_execution, running.resume_at = True, self._node.now() + seconds
+            running.awaits_execution, running.resume_at = True, self.node.now() + seconds
 
     # Ending
 
@@ -280,11 +300,11 @@ class Scheduler:
         else:
             self._on_failure(group, outcome)
         del self._running[running]
-        self._gathering.on_end(group, len(group.jobs) + self._waiting, self._node.now())
+        self._gathering.on_end(group, len(group.jobs) + self._waiting, self.node.now())
         self._queue.end_group(group, unfinished=[job for job in group.jobs if not (job.has_run or job.is_done)])
         self._has_changed = bool(self._queue.jobs)
         # On a contended key, this node's place in the line has changed.
-        self._is_urgent = self._is_urgent or self._node.turns.is_contended(group.keys)
+        self._is_urgent = self._is_urgent or self.node.turns.is_contended(group.keys)
 
     def _on_commit(self, group: Group, commit: Commit) -> None:
         for job in group.jobs:
@@ -303,7 +323,7 @@ class Scheduler:
 
     def _on_failure(self, group: Group, error: Exception) -> None:
         """Decides for each job of a group that has stored nothing whether the job fails, or waits for another group."""
-        node = self._node
+        node = self.node
         group.forget_outcomes()
         if isinstance(error, KeysRefused):
             node.turns.note_waiting(group.keys, node.store.node_id)
@@ -365,8 +385,8 @@ class Scheduler:
             with suppress(WriteRefused):  # the node is stopping, and the job is unconfirmed already
                 for start in range(0, len(deletes.remaining), MAX_BATCH_KEYS):
                     keys = deletes.remaining[start : start + MAX_BATCH_KEYS]
-                    with self._node.isolate(keys):
-                        self._node.store.delete(keys)
+                    with self.node.isolate(keys):
+                        self.node.store.delete(keys)
         finally:
             self._deleted_locally.append(deletes.job)
             self._environment.wake()

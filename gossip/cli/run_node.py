@@ -32,7 +32,7 @@ from gossip.frontends.limits import files_needed
 from gossip.net.limits import raise_open_files_limit
 from gossip.net.listen import PortUnavailable
 from gossip.net.server import Server
-from gossip.node import Node
+from gossip.node import Node, open_node
 from gossip.observability import logs
 from gossip.observability.output import LineWriter
 from gossip.parsing.address import ALL_INTERFACES, Address
@@ -89,7 +89,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         sys.setswitchinterval(GIL_SWITCH_SECONDS)
         # Ask for twice the needed file descriptors, because rejected connections stay open for a moment.
         raise_open_files_limit(2 * files_needed(settings))
-        node = Node(settings, environ)
+        node = open_node(settings, environ)
     except SettingError as error:
         return _fail(errors, str(error), BAD_SETTING)
     except DnsUnavailable as error:
@@ -101,7 +101,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
         node.start()
     except RuntimeError as error:
         return _fail(errors, f"{error}: raise the limit for threads (ulimit -u, or pids in a container)", CANNOT_START)
-    identity = {"origin": f"{node.store.node_id:016x}", "pod": settings.my_pod_name, "cluster": settings.cluster_name}
+    identity = {"origin": f"{node.context.node_id:016x}", "pod": settings.my_pod_name, "cluster": settings.cluster_name}
     log.info("node is up", extra={**identity, "version": __version__})
     _wait_for_signal(signals, handler)
     # A second signal aborts the graceful shutdown, with the shell's exit status 128 + signal number. If the system
@@ -228,12 +228,14 @@ def _wait_for_signal(signals: socket.socket, handler: logs.LogHandler) -> None:
 
 def _announce(node: Node, settings: Settings) -> None:
     """Prints or logs the node's listening addresses, and logs its settings and the warnings about them."""
-    client_server = node.servers["clients"][0]
+    client_server = node.ports.servers["clients"][0]
     fallback = settings.client_port not in (0, client_server.port)
     remark = f" (this process may not open port {settings.client_port})" if fallback else ""
-    peer_scheme = "https" if node.credentials.certificates else "http"
+    peer_scheme = "https" if settings.peer_tls_cert else "http"
     schemes = {"clients": "http", "peers": peer_scheme, "health": "http", "memcached": "memcached", "redis": "redis"}
-    listening = {port: _urls(node.servers[port], scheme) for port, scheme in schemes.items() if node.servers[port]}
+    listening = {
+        port: _urls(node.ports.servers[port], scheme) for port, scheme in schemes.items() if node.ports.servers[port]
+    }
     listening["clients"] += remark
     lines = "".join(f"gossipcar: {audience} at {urls}\n" for audience, urls in listening.items())
     if sys.stdout is not None and sys.stdout.isatty():
@@ -249,7 +251,7 @@ def _announce(node: Node, settings: Settings) -> None:
         write("settings", extra={"from": source, **values})
     if settings.ignored:
         log.info("environment variables ignored, because Kubernetes made them from Services", extra=settings.ignored)
-    for warning in node.setting_warnings:
+    for warning in node.ports.status.setting_warnings:
         log.warning(warning.text)
 
 

@@ -91,7 +91,7 @@ class TooManyChannels(Exception):
 class Broker:
     """Keeps the subscriptions of this node's clients, and delivers local and remote publications. Thread-safe."""
 
-    def __init__(self, store: Store, is_alone: Callable[[], bool] = lambda: False) -> None:
+    def __init__(self, store: Store, is_alone: Callable[[], bool]) -> None:
         """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer."""
         self.bridge = Bridge(store, self._on_arrival)
         """Carries batches and notices to and from peers, as entries in the store."""

@@ -14,10 +14,9 @@ import logging
 import math
 import queue
 import threading
-import time
 from collections.abc import Callable
 
-from gossip.clock import MICROS, wall_micros
+from gossip.clock import MICROS
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.threads import JOIN_SECONDS, join
 
@@ -40,12 +39,7 @@ class PauseDetector:
     """Detects pauses of this process from gaps between heartbeats, and reports each pause once. Safe to use from any
     thread."""
 
-    def __init__(
-        self,
-        on_pause: Callable[[float], object],
-        now: Callable[[], float] = time.monotonic,
-        wall: Callable[[], int] = wall_micros,
-    ) -> None:
+    def __init__(self, on_pause: Callable[[float], object], now: Callable[[], float], wall: Callable[[], int]) -> None:
         """`on_pause` gets the seconds for which this process was frozen, on the thread that noticed it. It must not
         block."""
         self._on_pause = on_pause

@@ -36,7 +36,6 @@ Invariants:
 """
 
 import threading
-import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, MonotonicSeconds, UnixMicros
@@ -55,9 +54,7 @@ GRACE_SECONDS = 60.0
 class StalenessGuard:
     """Keeps this node's sync window, and decides whether this node or a peer is stale. Safe to use from any thread."""
 
-    def __init__(
-        self, store: Store, bootstrap: Bootstrap, now: Callable[[], MonotonicSeconds] = time.monotonic
-    ) -> None:
+    def __init__(self, store: Store, bootstrap: Bootstrap, now: Callable[[], MonotonicSeconds]) -> None:
         self.window = SyncWindow(store.clock.wall(), 0)
         """This node's sync window: from its own start, or one adopted from a peer, until its last complete sync."""
         self.own_until: UnixMicros = 0

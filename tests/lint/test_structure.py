@@ -17,6 +17,7 @@ LAYERS = [
     ["observability", "client", "pacing"],
     ["config"],
     ["container"],
+    ["context"],
     ["store"],
     ["pubsub"],
     ["net", "security"],
@@ -27,6 +28,7 @@ LAYERS = [
     ["frontends.connection"],
     ["frontends.http", "frontends.memcached", "frontends.redis"],
     ["frontends.peer"],
+    ["frontends.layer"],
     ["node"],
     ["cli"],
     ["__main__"],
@@ -83,7 +85,7 @@ def test_modules_do_not_import_each_other_in_a_circle() -> None:
 FRONT_ENDS = {
     module_of(path): ast.parse(path.read_text()) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")
 }
-"""The modules of each front end. `frontends/services.py` only holds the node's parts for them."""
+"""The modules of each front end. `frontends/services.py` and `layer.py` only hold the node's parts for them."""
 
 
 def front_ends_using(*names: str) -> set[str]:
@@ -103,11 +105,23 @@ def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
     assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
     assert front_ends_using("job", "Job", "PendingJob", "PendingAcks", "is_atomic") == set()
     assert front_ends_using("bootstrap") <= {
-        "gossip.frontends.peer.exchange",  # answers peers, not clients
         "gossip.frontends.http.reports.metrics",  # this and the next two only report the node's state
         "gossip.frontends.http.reports.status",
-        "gossip.frontends.redis.commands.info",
+        "gossip.frontends.http.reports.node_status",
     }
+
+
+def test_only_the_peer_port_has_the_signer_and_only_reports_have_all_layers() -> None:
+    assert front_ends_using("signer", "Signer", "Credentials") == {"gossip.frontends.peer.exchange"}
+    assert front_ends_using("StoreLayer", "SyncLayer", "KeyspaceLayer") == {"gossip.frontends.http.reports.node_status"}
+
+
+def test_peer_port_does_not_import_the_services_of_clients_even_indirectly() -> None:
+    reached = {name for name in MODULES if name.startswith("gossip.frontends.peer.")}
+    while more := {used for name in reached for used in MODULES[name] if used in MODULES} - reached:
+        reached |= more
+    assert "gossip.sync.round.responder" in reached
+    assert reached & {"gossip.frontends.services", "gossip.frontends.http.services"} == set()
 
 
 def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:

@@ -4,7 +4,6 @@ from collections import defaultdict
 from functools import partial
 
 from gossip.pubsub.batches import Publication
-from gossip.pubsub.broker import Broker
 from tests.support.simulator.world import Node, World
 
 
@@ -14,7 +13,7 @@ class Subscriber:
     def __init__(self, world: World, node: Node) -> None:
         self.received: dict[bytes, list[int]] = defaultdict(list)
         """The sequence numbers received so far, by publisher."""
-        self.broker = Broker(node.store)
+        self.broker = node.broker
         node.pusher.carry_publications(self.broker)
         self.broker.subscribe(b"news", self.receive)
         self._world, self._node, self._store = world, node, node.store

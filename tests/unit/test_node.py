@@ -19,7 +19,7 @@ from tests.unit.whole_node import get_from_client_port, make_node, running
 
 def address(node: Node) -> str:
     """The address for the setting PEERS of another node."""
-    return f"127.0.0.1:{node.servers['peers'][0].port}"
+    return f"127.0.0.1:{node.ports.servers['peers'][0].port}"
 
 
 def get_from_peer_port(node: Node, path: str) -> tuple[int, str]:
@@ -65,7 +65,11 @@ def test_changed_initial_value_is_among_the_warnings_until_their_command_has_run
     with running(SEED_FILE=str(before)) as peer, running(SEED_FILE=str(after), PEERS=address(peer)) as node:
         wait_until(lambda: f"`python gossipcar.py import {after}`" in get_from_client_port(node, "/stats")[1])
         assert "SEED_FILE" not in get_from_client_port(peer, "/stats")[1]
-        assert run_command(str(node.servers["clients"][0].port), "import", str(after)) == (0, b"imported 1 key\n", "")
+        assert run_command(str(node.ports.servers["clients"][0].port), "import", str(after)) == (
+            0,
+            b"imported 1 key\n",
+            "",
+        )
         wait_until(lambda: get_from_client_port(peer, "/map/flags/a") == (200, "on"))
         wait_until(lambda: "SEED_FILE" not in get_from_client_port(node, "/stats")[1])
 
@@ -96,7 +100,7 @@ def test_node_without_peers_is_ready_at_once() -> None:
 
 def test_node_with_peers_is_ready_once_it_has_their_entries() -> None:
     with running() as first:
-        first.store.put(b"k", b"v")
+        first.storage.store.put(b"k", b"v")
         with running(PEERS=address(first)) as second:
             wait_until(lambda: get_from_peer_port(second, "/readyz")[0] == 200)
             assert get_from_client_port(second, "/map?k=k") == (200, "k=v\n")
@@ -104,36 +108,37 @@ def test_node_with_peers_is_ready_once_it_has_their_entries() -> None:
 
 def test_requests_wait_while_a_stale_node_copies_the_map_again() -> None:
     with running() as peer:
-        peer.store.put(b"k", b"v")  # before the first sync, because the next round is an hour away
+        peer.storage.store.put(b"k", b"v")  # before the first sync, because the next round is an hour away
         with running(PEERS=address(peer), GOSSIP_INTERVAL="3600") as node:
             assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
+            store = node.storage.store
             for _ in range(3):
-                node.store.drop_before(node.store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
-                node._bootstrap.restart()
+                store.drop_before(store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
+                node.sync.bootstrap.restart()
                 assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
 
 
 def test_node_whose_peers_are_not_running_is_ready_soon() -> None:
     with running(PEERS="127.0.0.1:1") as node:
         wait_until(lambda: get_from_peer_port(node, "/readyz") == (200, "ready\n"))
-        assert node.faults.counts == {}, "the peer may not have started yet"
+        assert node.context.faults.counts == {}, "the peer may not have started yet"
 
 
 def test_clusters_with_different_names_do_not_exchange_entries() -> None:
     with running(CLUSTER_NAME="ours") as first:
-        first.store.put(b"k", b"v")
+        first.storage.store.put(b"k", b"v")
         with running(CLUSTER_NAME="theirs", PEERS=address(first)) as second:
-            wait_until(lambda: second.faults.counts.get("another cluster"))
-            wait_until(lambda: first.faults.counts.get("another cluster"))
-            assert second.store.entries == 0
+            wait_until(lambda: second.context.faults.counts.get("another cluster"))
+            wait_until(lambda: first.context.faults.counts.get("another cluster"))
+            assert second.storage.store.entries == 0
 
 
 def test_stopping_node_hands_over_its_last_write() -> None:
     with running() as first:
         second = make_node(PEERS=address(first), GOSSIP_INTERVAL="3600")
         second.start()
-        wait_until(lambda: second.metrics.syncs_started.total)
-        second.store.put(b"late", b"write")
+        wait_until(lambda: second.context.metrics.syncs_started.total)
+        second.storage.store.put(b"late", b"write")
         second.stop()
         assert get_from_client_port(first, "/map?k=late") == (200, "late=write\n")
 
@@ -160,7 +165,7 @@ def test_stuck_thread_does_not_keep_a_node_from_stopping(monkeypatch: pytest.Mon
 
 def test_each_node_has_a_new_id() -> None:
     with running() as first, running() as second:
-        assert first.store.node_id != second.store.node_id
+        assert first.storage.store.node_id != second.storage.store.node_id
 
 
 @pytest.mark.slow
@@ -168,7 +173,7 @@ def test_node_that_stops_within_a_second_still_hands_over(caplog: pytest.LogCapt
     caplog.set_level(logging.INFO)
     with running() as peer, running(PEERS=address(peer), STOP_SECONDS="1") as node:
         wait_until(lambda: get_from_peer_port(node, "/readyz")[0] == 200)
-        node.store.put(b"late", b"1")
+        node.storage.store.put(b"late", b"1")
         node.stop()
     assert "handed over" in caplog.messages
 
@@ -189,10 +194,10 @@ def test_stopping_node_finds_a_successor_that_was_not_in_dns_before(monkeypatch:
     original = socket.getaddrinfo
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     with running() as successor:
-        node = make_node(PEERS=f"pod.test:{successor.servers['peers'][0].port}")
+        node = make_node(PEERS=f"pod.test:{successor.ports.servers['peers'][0].port}")
         node.start()
         wait_until(lambda: asked)
-        node.store.put(b"late", b"1")
+        node.storage.store.put(b"late", b"1")
         known["pod.test"] = "127.0.0.1"
         node.stop()
-        assert successor.store.get(b"late")
+        assert successor.storage.store.get(b"late")

@@ -6,12 +6,12 @@ from contextlib import contextmanager
 import requests
 
 from gossip.config.settings import load_settings
-from gossip.node import Node
+from gossip.node import Node, open_node
 
 
 def make_node(**environ: str) -> Node:
     loopback = {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "PEER_HOST": "127.0.0.1", "PEER_PORT": "0"}
-    return Node(load_settings({}, {**loopback, "GOSSIP_INTERVAL": "0.05", **environ}))
+    return open_node(load_settings({}, {**loopback, "GOSSIP_INTERVAL": "0.05", **environ}), {})
 
 
 @contextmanager
@@ -25,5 +25,5 @@ def running(**environ: str) -> Iterator[Node]:
 
 
 def get_from_client_port(node: Node, path: str) -> tuple[int, str]:
-    response = requests.get(f"http://127.0.0.1:{node.servers['clients'][0].port}{path}", timeout=10)
+    response = requests.get(f"http://127.0.0.1:{node.ports.servers['clients'][0].port}{path}", timeout=10)
     return response.status_code, response.text

@@ -7,11 +7,6 @@ Tokens = Callable[[], tuple[bytes, ...]]
 """Returns the client tokens that are currently valid. An empty tuple means that authentication is off."""
 
 
-def no_tokens() -> tuple[bytes, ...]:
-    """Returns no tokens, which turns authentication off. Used when the setting CLIENT_TOKEN_FILE is not set."""
-    return ()
-
-
 class Login:
     """The authentication state of one client connection."""
 

@@ -1,19 +1,13 @@
-"""The Redis or memcached port: the state that its connections share, and the function that opens it."""
+"""The Redis or memcached port: the state that its connections share."""
 
 import logging
-from collections.abc import Sequence
-from functools import partial
 from typing import NamedTuple
 
-from gossip.config.settings import Settings
-from gossip.frontends.connection.login import Tokens, no_tokens
+from gossip.frontends.connection.login import Tokens
 from gossip.frontends.connection.memory import ClientMemory
-from gossip.frontends.limits import command_port_limits
 from gossip.frontends.services import Services
-from gossip.net.listen import open_servers
-from gossip.net.server import ConnectionClass, Server
-from gossip.observability.metrics import OTHER_METHOD, RequestMetrics
-from gossip.sync.push.wait_setting import NO_WAIT, WaitSetting
+from gossip.observability.metrics import OTHER_METHOD
+from gossip.sync.push.wait_setting import WaitSetting
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -25,10 +19,10 @@ class Port(NamedTuple):
     """`redis` or `memcached`. Used in metric labels, and in upper case as the prefix of the port's settings."""
     services: Services
     memory: ClientMemory
-    tokens: Tokens = no_tokens
-    wait: WaitSetting = NO_WAIT
+    tokens: Tokens
+    wait: WaitSetting
     """How many peers must ack a write before its reply: a number, `majority` or `all`."""
-    logs_commands: bool = False
+    logs_commands: bool
     """Whether each command is written to the access log."""
 
     def report_refusal(self, command: str, reason: str) -> None:
@@ -57,30 +51,3 @@ class Port(NamedTuple):
         self.services.metrics.unacked_writes.add(self.protocol, writes)
         detail = f"{self.protocol.upper()}_WAIT={self.wait}, but only {acks} peers acked before the deadline"
         self.services.faults.report("write not confirmed in time", detail)
-
-
-def open_command_port(
-    settings: Settings,
-    services: Services,
-    name: str,
-    port: int | None,
-    requests: RequestMetrics,
-    connection_class: ConnectionClass,
-    client_servers: Sequence[Server],
-) -> list[Server]:
-    """Listens on `port` at each client address, and returns the servers, not yet started; none if `port` is None.
-
-    `name` is the port's setting, for error messages. The servers share the memory budget for large requests with
-    `client_servers`, the servers of the HTTP port.
-    """
-    if port is None:
-        return []
-    make = partial(
-        Server,
-        limits=command_port_limits(settings),
-        requests=requests,
-        connection_class=connection_class,
-        before_serving=services.before_serving,
-    )
-    lenient, budgets = "client_host" not in settings.explicit, client_servers[0].memory_budgets
-    return open_servers(settings.client_host, port, make, lenient, name=name, memory_budgets=budgets)

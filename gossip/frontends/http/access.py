@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable, Collection
 from functools import lru_cache
 
-from gossip.frontends.http.routes import failing_endpoint
+from gossip.frontends.http.router import failing_endpoint
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Endpoint, Request, Router
 from gossip.net.http.response import Feed, Headers, Response, StreamResponse

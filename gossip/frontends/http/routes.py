@@ -1,12 +1,7 @@
-"""The endpoints for clients and health checks, and the router that finds the one for a request.
+"""The routes for clients and for health checks.
 
 To add an endpoint, write its function, add its line here, and describe it in `openapi.py`.
 """
-
-import re
-from collections.abc import Callable, Sequence
-from functools import partial
-from typing import NamedTuple
 
 from gossip.config.settings import DEFAULT_PEER_PORT
 from gossip.frontends.http import parameters
@@ -18,10 +13,7 @@ from gossip.frontends.http.flags import (
     evaluate_flags,
     watch_flags,
 )
-from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
 from gossip.frontends.http.formats.encoding import json_response
-from gossip.frontends.http.formats.parameters import has_parameter
-from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.keys import delete_prefix, list_keys
 from gossip.frontends.http.map import (
     delete_keys,
@@ -32,40 +24,25 @@ from gossip.frontends.http.map import (
     write_many,
     write_value,
 )
-from gossip.frontends.http.parameters import ACKS, KEYS, ONE_KEY, PREFIX, TTL, Parameter
+from gossip.frontends.http.parameters import ACKS, KEYS, ONE_KEY, PREFIX, TTL
 from gossip.frontends.http.pubsub import message_limit, publish, subscribe
-from gossip.frontends.http.query_review import QueryReviewer, Review
 from gossip.frontends.http.rate_limit import limit_rate
 from gossip.frontends.http.reports.metrics import prometheus_metrics
+from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.reports.status import alive, peers, ready, stats, status_page
 from gossip.frontends.http.reports.usage import report_usage
+from gossip.frontends.http.router import Route
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
 from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
 from gossip.frontends.http.watch import watch
 from gossip.frontends.http.writes import json_limit, report_refusal, value_limit
-from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
-from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
-from gossip.net.http.request_cache import ShapeRules
-from gossip.net.http.response import Headers, HttpError, Response
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.response import Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.errors import WriteRefused
 from gossip.sync.wire.http_heads import EXCHANGE_PATH
-
-_SPELLINGS_IGNORED = "parameters in other spellings are ignored, because they don't fit the rest; use lower case"
-_NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"
-
-_CODINGS = re.compile(
-    rb"\b(gzip|deflate|compress|br|brotli|zstd|zlib|zip|bzip2|xz|lzma|lz4|snappy|dcb|dcz|exi|aes128gcm|aws-chunked)\b",
-    re.IGNORECASE,
-)
-"""Matches the Content-Encoding names that transform the body, such as gzip.
-
-Other names are ignored, because some clients put a charset into that header.
-"""
-
-_RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
 
 
 def openapi_document(services: ApiServices, request: Request) -> Response:
@@ -73,30 +50,6 @@ def openapi_document(services: ApiServices, request: Request) -> Response:
     from gossip.frontends.http.openapi import document
 
     return json_response(document((route.method, route.path, route.parameters) for route in CLIENT_ROUTES))
-
-
-class Route(NamedTuple):
-    """One row of a port's routing table: a method and a path, their handler, and the requests that it accepts."""
-
-    method: str
-    path: str
-    """The request path. A path that ends with `/` matches all paths below it, except that the root `/` matches only
-    itself.
-    """
-    endpoint: Callable[[ApiServices, Request], Response]
-    """The handler, which returns a response, or raises HttpError or WriteRefused. It gets the map from the executor."""
-    parameters: Sequence[Parameter] = ()
-    """The query parameters that the handler reads, besides `format`. The router names any other in a warning."""
-    is_slow: bool | Callable[[RequestHead], bool] = False
-    """Whether the handler may take more than about a millisecond; a constant, or a function of the request head."""
-    streams: bool = False
-    """Whether the handler streams its response. Opening a stream is slow."""
-    body: Callable[[ApiServices], BodyLimit] | None = None
-    """Returns the size limit for the request body. If this field is None, the route accepts no body."""
-    has_etags: bool = False
-    """Whether the handler evaluates conditional headers. On other routes, a request with If-Match gets 412."""
-    decodes: bool = False
-    """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
 
 
 def _is_large_delete(head: RequestHead) -> bool:
@@ -133,14 +86,14 @@ CLIENT_ROUTES = (
 )
 
 HEALTH_ROUTES = (
-    Route("GET", "/healthz", alive),
-    Route("GET", "/readyz", ready),
+    Route("GET", "/healthz", alive, ignores_query=True),
+    Route("GET", "/readyz", ready, ignores_query=True),
     Route("GET", "/peers", peers, is_slow=True),
-    Route("GET", "/metrics", prometheus_metrics, is_slow=True),
+    Route("GET", "/metrics", prometheus_metrics, is_slow=True, ignores_query=True),
 )
 
 _HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER_PORT, or HEALTH_PORT with TLS)"
-_PORTS = {
+PORT_OF_PATH = {
     **dict.fromkeys((route.path for route in CLIENT_ROUTES), "clients: CLIENT_PORT"),
     **dict.fromkeys((route.path for route in HEALTH_ROUTES), _HEALTH_PORT),
     EXCHANGE_PATH: f"peers: name each node's PEER_PORT in PEERS, {DEFAULT_PEER_PORT} by default",
@@ -148,167 +101,22 @@ _PORTS = {
 """For each path, a description of the port that serves it, for the 404 message to users who ask the wrong port."""
 
 
-class _Target(NamedTuple):
-    """A route, and what the router has prepared for it."""
-
-    route: Route
-    endpoint: Endpoint
-    reviewer: QueryReviewer | None
-
-
-class Router:
-    """Finds the endpoint for a request by its path and method. HEAD is answered like GET."""
-
-    def __init__(self, routes: Sequence[Route], services: ApiServices) -> None:
-        self._ignored_input = services.ignored_input
-        self._routes: dict[bytes, dict[str, _Target]] = {}
-        for route in routes:
-            limit = route.body(services) if route.body else NO_BODY
-            endpoint = Endpoint(_answer_of(route, services), limit, streams=route.streams)
-            methods = self._routes.setdefault(route.path.encode(), {})
-            # Probes and scrapers add parameters of their own, so only clients' queries are reviewed.
-            reviewer = QueryReviewer(route.parameters, route.method == "GET", route.has_etags, route.body is not None)
-            methods[route.method] = _Target(route, endpoint, reviewer if route in CLIENT_ROUTES else None)
-            if route.method == "GET":
-                methods["HEAD"] = methods["GET"]
-        self._key_prefixes = [path for path in self._routes if path.endswith(b"/") and path != b"/"]
-        """The paths that match all paths below them."""
-        blank_ignored = {
-            b"%b %b" % (method.encode(), path): target.reviewer.blank_ignored
-            for path, methods in self._routes.items()
-            for method, target in methods.items()
-            if target.reviewer
-        }
-        self.shapes = ShapeRules(self._key_prefixes, blank_ignored)
-        """For the request cache: the parts of a request target on which its endpoint doesn't depend."""
-        paths = ", ".join(dict.fromkeys(route.path for route in routes))
-        self._not_found = f"no such path on this port; use one of {paths}"
-
-    def __call__(self, head: RequestHead) -> Endpoint:
-        """Returns the endpoint, or one that raises HttpError: 404 for unknown paths, 405 for other methods."""
-        methods = self._find_methods(head.path)
-        if methods is None:
-            port = _PORTS.get("/map/" if head.path.startswith(b"/map/") else head.path.decode("latin-1"))
-            return failing_endpoint(404, f"this path is on the port for {port}" if port else self._not_found)
-        if head.method not in methods:
-            allowed = ", ".join(sorted(methods))
-            return failing_endpoint(405, f"this path supports {allowed} only", (("Allow", allowed),))
-        route, endpoint, reviewer = methods[head.method]
-        if b"if-match" in head.headers and not route.has_etags:
-            return failing_endpoint(412, _NO_ETAG)
-        if route.body and not route.decodes and (refusal := _refuse_body(head)):
-            return refusal
-        query = head.query
-        if reviewer and (review := reviewer.review(head)):
-            endpoint, query = self._reviewed(route, endpoint, review), review.correct(query)
-        if head.framing.chunked and not route.body:
-            endpoint = _receiving_empty_body(endpoint)
-        if is_changed_by_proxy(head.headers.get(b"if-match", b"")):
-            endpoint = endpoint.map_responses(blame_proxy)
-        return endpoint._replace(waits=True) if has_parameter(query, "wait") else endpoint
-
-    def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
-        """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""
-        place = f"{route.method} {route.path}"
-        for_log = [problem.for_log for problem in review.problems if problem.for_log]
-
-        def answer(request: Request) -> Response:
-            self._ignored_input.note(place, for_log)
-            if not review.corrections:
-                return endpoint.answer(request)
-            return self._answer_corrected(place, endpoint, request, review)
-
-        warn = partial(with_warnings, [problem.text for problem in review.problems])
-        return endpoint._replace(answer=answer).map_responses(warn)
-
-    def _answer_corrected(self, place: str, endpoint: Endpoint, request: Request, review: Review) -> Response:
-        """Answers with the corrected query. If only that is invalid, the other spellings stay ignored: a value can be
-        valid alone, but not beside the others. An endpoint has changed nothing when it raises 422."""
-        typed = request.head.query
-        request.replace_query(review.correct(typed))
-        try:
-            return endpoint.answer(request)
-        except HttpError as error:
-            if error.response.status != 422:
-                raise
-            reason = str(error)
-        request.replace_query(typed)
-        try:
-            response = endpoint.answer(request)
-        except HttpError as error:
-            if error.response.status != 422:
-                raise
-            raise HttpError(422, reason) from None
-        self._ignored_input.note(place, [_SPELLINGS_IGNORED])
-        return response.map_final(partial(with_warnings, [_SPELLINGS_IGNORED]))
-
-    def _find_methods(self, path: bytes) -> dict[str, _Target] | None:
-        """Returns the target of each method that a path supports; None if the path is unknown."""
-        if path in self._routes:
-            return self._routes[path]
-        for prefix in self._key_prefixes:
-            if path.startswith(prefix):
-                return self._routes[prefix]
-        return None
-
-
-def _refuse_body(head: RequestHead) -> Endpoint | None:
-    """Returns a failing endpoint if the body is compressed or partial, and so must not be stored as a value;
-    else None.
-    """
-    if b"content-encoding" in head.headers and _CODINGS.search(head.headers[b"content-encoding"]):
-        message = "compressed bodies are not supported, because readers would get them as they are; send the plain data"
-        return failing_endpoint(415, message, (("Accept-Encoding", "identity"),))
-    if b"content-range" in head.headers and not _covers_whole_body(head.headers[b"content-range"], head.framing.length):
-        return failing_endpoint(400, "a part of a value can't be written; send all of it, without Content-Range")
-    return None
-
-
-def _receiving_empty_body(endpoint: Endpoint) -> Endpoint:
-    """Returns an endpoint that also accepts an empty chunked body. Clients send one for an empty stream."""
-
-    def answer(request: Request) -> Response:
-        request.receive_if_empty()
-        return endpoint.answer(request)
-
-    return endpoint._replace(answer=answer)
-
-
-def _covers_whole_body(content_range: bytes, body_length: int | None) -> bool:
-    """Returns whether a Content-Range header covers the whole value. `body_length` is None for a chunked body."""
-    match = _RANGE_FROM_START.fullmatch(content_range)
-    if not match:
-        return False
-    covered = int(match[1]) + 1 if match[1] else 0
-    return covered == int(match[2]) and body_length in (covered, None)
-
-
 def _may_be_large(head: RequestHead) -> bool:
     return head.framing.chunked or (head.framing.length or 0) > SMALL_BODY_BYTES
 
 
-def _answer_of(route: Route, services: ApiServices) -> Callable[[Request], Response]:
-    """Returns the function that calls a route's handler, and turns the refusals of the executor into HTTP errors."""
-    handler, is_slow = route.endpoint, route.is_slow or route.streams
-    takes_values = route.body in (value_limit, json_limit, records_limit)
+def bind_client_route(route: Route, services: ApiServices, status: NodeStatus) -> tuple[Route, Endpoint]:
+    """Gives a report the `status`, and any other handler the `services`. Turns refusals into HTTP errors."""
+    if route.endpoint in (status_page, stats, peers):
+        return route.bind(status)
+    handler, takes_values = route.endpoint, route.body in (value_limit, json_limit, records_limit)
 
-    def answer(request: Request) -> Response:
+    def answer(services: ApiServices, request: Request) -> Response:
         try:
-            if is_slow and (is_slow is True or is_slow(request.head)):
-                require_worker()
             if takes_values and services.store.cache.is_overfull and _may_be_large(request.head):
                 services.executor.await_room()
             return handler(services, request)
         except WriteRefused as error:
             raise report_refusal(services, error) from None
 
-    return answer
-
-
-def failing_endpoint(status: int, message: str, headers: Headers = ()) -> Endpoint:
-    """Returns an endpoint that answers every request by raising an HttpError with the given status and message."""
-
-    def fail(_: Request) -> Response:
-        raise HttpError(status, message, headers)
-
-    return Endpoint(fail)
+    return route._replace(endpoint=answer).bind(services)

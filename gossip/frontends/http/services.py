@@ -1,6 +1,6 @@
-"""`ApiServices`, which gives HTTP endpoints access to the node's components, such as the store."""
+"""The parts of a node that the map's HTTP handlers may use."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.ignored_input import IgnoredInput
@@ -8,10 +8,10 @@ from gossip.frontends.services import Services
 from gossip.net.http.streaming import Streamer
 
 
-@dataclass(kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class ApiServices(Services):
-    """The first argument of each HTTP endpoint: the node's components, such as the store, plus those for streaming."""
+    """The first argument of each HTTP handler of the map."""
 
     events: EventEncoder
     streamer: Streamer
-    ignored_input: IgnoredInput = field(default_factory=IgnoredInput)
+    ignored_input: IgnoredInput

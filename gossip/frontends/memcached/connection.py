@@ -17,29 +17,24 @@ from functools import partial
 from typing import Any, NoReturn
 
 from gossip.atomic.errors import AtomicFailed
-from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
-from gossip.frontends.connection.memory import ClientMemory
-from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
 from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, read, values
 from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, Items, Outcomes, Reply, error_reply
 from gossip.frontends.memcached.parser import Line, MemcachedParser, ParsedCommand, match_get, match_set
-from gossip.frontends.services import Services
 from gossip.keyspace.effect import IN_PLACE, OVERWRITE, READ, Effect, Traits
 from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
-from gossip.net.server import Server
+from gossip.net.server import ConnectionClass
 from gossip.observability.metrics import OTHER_METHOD
-from gossip.security.credentials import Credentials
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
-from gossip.sync.push.wait_setting import WaitSetting
 
 _Result = Reply | Iterator[bytes]
 """A handler's reply, or the lines of a reply that is streamed."""
@@ -249,18 +244,6 @@ def _split_values(reply: Reply) -> Iterator[Reply]:
     return (reply[start : start + CHUNKS_PER_VALUE] for start in range(0, len(reply) - 1, CHUNKS_PER_VALUE))
 
 
-def open_memcached_port(
-    settings: Settings,
-    services: Services,
-    credentials: Credentials,
-    memory: ClientMemory,
-    client_servers: Sequence[Server],
-) -> list[Server]:
-    """Listens on MEMCACHED_PORT, and returns the servers, not yet started; none if MEMCACHED_PORT is not set."""
-    wait = WaitSetting.parse(settings.memcached_wait)
-    port = Port("memcached", services, memory, credentials.tokens, wait, bool(settings.access_log))
-    connection_class = partial(MemcachedConnection, port, Outcomes())
-    requests = services.metrics.commands
-    return open_command_port(
-        settings, services, "MEMCACHED_PORT", settings.memcached_port, requests, connection_class, client_servers
-    )
+def memcached_connections(port: Port) -> ConnectionClass:
+    """Returns the function that makes each connection of the memcached port."""
+    return partial(MemcachedConnection, port, Outcomes())

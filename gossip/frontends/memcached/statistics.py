@@ -57,7 +57,7 @@ def _general(services: Services, counts: Mapping[str, int]) -> Mapping[str, obje
     store, times = services.store, os.times()
     return {
         "pid": os.getpid(),
-        "uptime": int(services.uptime),
+        "uptime": services.uptime(),
         "time": store.clock.wall() // MICROS,
         "version": VERSION,
         "rusage_user": f"{times.user:.6f}",

@@ -10,8 +10,7 @@ message whose head a proxy has rewritten.
 import socket
 from typing import Any
 
-from gossip.frontends.http.services import ApiServices
-from gossip.frontends.peer.exchange import answer_small
+from gossip.frontends.peer.exchange import PeerServices, answer_small
 from gossip.net.errors import NeedsThread
 from gossip.net.http.connection import HttpConnection, HttpHost
 from gossip.net.http.response import HttpError
@@ -22,7 +21,7 @@ from gossip.sync.wire.messages import SMALL_MESSAGE_BYTES
 class PeerPortConnection(HttpConnection):
     """Passes a small message on straight from the received bytes, and serves other requests like any connection."""
 
-    def __init__(self, services: ApiServices, client: socket.socket, address: Any, server: HttpHost) -> None:
+    def __init__(self, services: PeerServices, client: socket.socket, address: Any, server: HttpHost) -> None:
         super().__init__(client, address, server)
         self._services = services
 

@@ -13,9 +13,8 @@ from typing import Any
 from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
-from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk
-from gossip.frontends.connection.port import Port, open_command_port
+from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
 from gossip.frontends.connection.states import CLOSING, Event
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
@@ -41,16 +40,13 @@ from gossip.frontends.redis.script_call import ScriptRunner
 from gossip.frontends.redis.scripts.engine import ScriptEngine
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.subscriber import Subscriber
-from gossip.frontends.services import Services
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.blocking import require_worker
 from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
-from gossip.net.server import Server
-from gossip.security.credentials import Credentials
+from gossip.net.server import ConnectionClass
 from gossip.store.errors import WriteRefused
-from gossip.sync.push.wait_setting import WaitSetting
 
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
 _WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
@@ -301,19 +297,7 @@ _CONNECTION_COMMANDS: dict[str, Callable[..., Reply]] = {
 """The handlers of the commands that change the connection's own state, such as RESET, by lower-case command name."""
 
 
-def open_redis_port(
-    settings: Settings,
-    services: Services,
-    credentials: Credentials,
-    memory: ClientMemory,
-    client_servers: Sequence[Server],
-) -> list[Server]:
-    """Listens on REDIS_PORT, and returns the servers, not yet started; none if REDIS_PORT is not set."""
-    wait = WaitSetting.parse(settings.redis_wait)
-    port = Port("redis", services, memory, credentials.tokens, wait, bool(settings.access_log))
-    requests = services.metrics.redis_commands
+def redis_connections(settings: Settings, port: Port) -> ConnectionClass:
+    """Returns the function that makes each connection of the Redis port."""
     scripts = ScriptEngine(settings.scripts_refusal, settings.script_cpu_seconds)
-    connection_class = partial(RedisConnection, port, itertools.count(1), scripts)
-    return open_command_port(
-        settings, services, "REDIS_PORT", settings.redis_port, requests, connection_class, client_servers
-    )
+    return partial(RedisConnection, port, itertools.count(1), scripts)

@@ -21,7 +21,7 @@ class Sweeper:
     RELEASE_EVERY = 10
     """Number of sweeps between two attempts to return free memory to the operating system."""
 
-    def __init__(self, store: Store, each_second: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, store: Store, each_second: Callable[[], None]) -> None:
         """Creates the thread without starting it. The thread calls `each_second` after each sweep."""
         self._each_second = each_second
         self._store = store

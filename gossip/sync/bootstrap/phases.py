@@ -12,7 +12,6 @@ calls `advance` after each step. The node calls it each second, so that time lim
 
 import logging
 import threading
-import time
 from collections.abc import Callable, Collection, Sequence
 from enum import Enum, auto
 
@@ -59,12 +58,12 @@ class Bootstrap:
     def __init__(
         self,
         peers: Membership,
-        discoveries: Sequence[AnyDiscovery] = (),
-        now: Callable[[], MonotonicSeconds] = time.monotonic,
-        on_copied: Callable[[], object] = lambda: None,
-        strict: bool = False,
-        restraint: Restraint | None = None,
-        renames: RenameGuard | None = None,
+        discoveries: Sequence[AnyDiscovery],
+        now: Callable[[], MonotonicSeconds],
+        on_copied: Callable[[], object],
+        strict: bool,
+        restraint: Restraint,
+        renames: RenameGuard,
     ) -> None:
         """`on_copied` is called at the end of each copy, before any client reads. `strict` is BOOTSTRAP_POLICY."""
         self._peers = peers
@@ -73,7 +72,7 @@ class Bootstrap:
         self._on_copied = on_copied
         self._strict = strict
         self._restraint = restraint
-        self._renames = renames
+        self._renames: RenameGuard | None = renames
         """None once the node has been ready, because only a new pod can stall a rollout."""
         self._lock = threading.RLock()
         self.round_is_due = threading.Event()
@@ -134,10 +133,6 @@ class Bootstrap:
         with self._lock:
             return self._join.unjoined_peers() if self.phase is Phase.JOINING else []
 
-    @property
-    def _is_too_small(self) -> bool:
-        return bool(self._restraint and self._restraint.is_too_small)
-
     def _rename_reason(self) -> str | None:
         return self._renames.wait_reason() if self._renames else None
 
@@ -183,7 +178,7 @@ class Bootstrap:
             self._begin_joining()
 
     def _advance_restraint(self) -> None:
-        if self._restraint and not (self._restraint.is_over_limits() and self._copy.sees_larger_map()):
+        if not (self._restraint.is_over_limits() and self._copy.sees_larger_map()):
             self._restraint.end()
 
     def _advance_join(self) -> None:
@@ -201,8 +196,7 @@ class Bootstrap:
         self._logged_reason = self._gave_up_because = None
         self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
         self.reads.set_ready(False)
-        if self._restraint:
-            self._restraint.begin()
+        self._restraint.begin()
 
     def _begin_joining(self) -> None:
         self._on_copied()
@@ -243,7 +237,7 @@ class Bootstrap:
 
     def check_room(self, address: Address, answer: Message) -> bool:
         """If a peer's answer overfills this node, asks whether its map fits. Returns whether it has asked. Blocks."""
-        if not (self._restraint and answer.sender.is_ready and self._restraint.is_over_limits(answer.entries)):
+        if not (answer.sender.is_ready and self._restraint.is_over_limits(answer.entries)):
             return False
         fits = self._restraint.can_hold(address)
         with self._lock:
@@ -261,7 +255,7 @@ class Bootstrap:
         """Records a sync that this node began, and in which the peer answered each request."""
         with self._lock:
             peer, is_copying = result.peer, self.phase is Phase.COPYING
-            shortfall = shortfall_of(address, result, self._is_too_small)
+            shortfall = shortfall_of(address, result, self._restraint.is_too_small)
             if is_copying:
                 self._copy.on_sync(address, result, shortfall)
             if not (peer and result.is_finished):
@@ -284,7 +278,7 @@ class Bootstrap:
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
         """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal."""
         with self._lock:
-            may_end_copy = not self._is_too_small and self._is_source(peer, self._strict)
+            may_end_copy = not self._restraint.is_too_small and self._is_source(peer, self._strict)
             in_sync &= may_end_copy or self.phase is not Phase.COPYING
             if in_sync:
                 self._sources.add(peer)

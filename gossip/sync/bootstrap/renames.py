@@ -8,7 +8,6 @@ under the new name doesn't end the wait.
 """
 
 import math
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -41,7 +40,7 @@ class RenameGuard:
         settings: Settings,
         peers: Membership,
         ask: Callable[[Address], ForeignMap | None],
-        now: Callable[[], MonotonicSeconds] = time.monotonic,
+        now: Callable[[], MonotonicSeconds],
     ) -> None:
         """`ask` is `ask_foreign_map`, and may block."""
         self._cluster, self._pod = settings.cluster_name, settings.my_pod_name

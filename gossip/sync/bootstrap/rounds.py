@@ -29,7 +29,7 @@ class BootstrapRounds:
         bootstrap: Bootstrap,
         initiator: Initiator,
         peers: Membership,
-        ask_readiness: Callable[[Address], Readiness] = lambda _: Readiness.UNKNOWN,
+        ask_readiness: Callable[[Address], Readiness],
     ) -> None:
         """`ask_readiness` asks the node at an address whether it has a map, and may block."""
         self._bootstrap = bootstrap

@@ -20,7 +20,6 @@ import hashlib
 import math
 import secrets
 import threading
-import time
 from collections.abc import Callable, Sequence
 from http.client import HTTPConnection, HTTPException
 
@@ -69,6 +68,11 @@ def fetch_token_hash(address: Address) -> str | None:
         connection.close()
 
 
+def new_claim(own_host: str) -> str:
+    """Returns the header by which a node's requests name their sender: its MY_POD_IP, if any, and a random token."""
+    return f"{own_host} {secrets.token_hex(16)}" if own_host else ""
+
+
 def _hash(token: str) -> str:
     return hashlib.sha256(token.encode()).hexdigest()
 
@@ -80,20 +84,13 @@ class PeerAdmission:
         self,
         peers: Membership,
         discoveries: Sequence[AnyDiscovery],
-        own_host: str,
-        now: Callable[[], float] = time.monotonic,
-        fetch: Callable[[Address], str | None] = fetch_token_hash,
+        claim: str,
+        now: Callable[[], float],
+        fetch: Callable[[Address], str | None],
     ) -> None:
-        """`own_host` is this node's IP address (MY_POD_IP). Unless it is empty, this node's requests carry it in a
-        header, with a random token that is generated here.
-
-        `fetch` asks the node at an address for the hash of its own token. If the token in a request has that hash, that
-        node sent the request.
-        """
-        token = secrets.token_hex(16)
-        self.claim = f"{own_host} {token}" if own_host else ""
-        """The header value by which this node's requests identify their sender: its IP address and a random token."""
-        self.token_hash = _hash(token) if own_host else ""
+        """`claim` is this node's `new_claim`, and `fetch` is `fetch_token_hash`."""
+        own_host, _, token = claim.partition(" ")
+        self.token_hash = _hash(token) if claim else ""
         """The hash of the random token in this node's requests. Peers fetch it to verify that this node sent them."""
         self._peers = peers
         self._discoveries = discoveries

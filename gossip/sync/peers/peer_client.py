@@ -3,7 +3,6 @@
 import logging
 import time
 from collections.abc import Callable, Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from random import getrandbits
 from typing import NamedTuple
 
@@ -29,9 +28,6 @@ from gossip.sync.wire.messages import (
     State,
 )
 from gossip.sync.wire.transport import Transport
-
-PING_THREADS = 16
-"""Number of threads that ping peers concurrently, so that slow or dead peers don't delay the other pings."""
 
 _MAX_CACHED_ACKS = 10_000
 
@@ -64,7 +60,7 @@ class PeerClient:
         self.faults = faults
         self.metrics = metrics
         self._transport = transport
-        self._now = now
+        self.now = now
         self._wall = wall
         self._last_acks: BoundedDict[Address, tuple[bytes, object, Message]] = BoundedDict(_MAX_CACHED_ACKS)
         """Cache of each peer's last ack of a push: its bytes, the snapshot of the peer list at that time (a newer
@@ -76,9 +72,9 @@ class PeerClient:
         `timeout` is in seconds. Raises PeerFault. The caller reports the fault with `failed` if the peer caused it.
         """
         self.verify(address, message.sender, timeout)
-        began, wall = self._now(), self._wall()
+        began, wall = self.now(), self._wall()
         answer = self._transport.post(address, codec.encode(message), timeout)
-        round_trip = self._now() - began
+        round_trip = self.now() - began
         reply = self._read(address, message, answer)
         self.metrics.entries_sent.add(len(message.entries))
         return TimedReply(reply, round_trip, reply.sender.time - wall - round(round_trip * 500_000))
@@ -150,7 +146,7 @@ class PeerClient:
 
     def ping(self, address: Address, ping_message: Message, timeout: float = SILENCE_SECONDS) -> bool:
         """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
-        began = self._now()
+        began = self.now()
         try:
             self.send(address, ping_message, timeout)
         except PeerFault as fault:
@@ -167,18 +163,13 @@ class PeerClient:
         """
 
         def ping(address: Address) -> bool:
-            return self._now() < deadline and self.ping(address, ping_message, timeout)
+            return self.now() < deadline and self.ping(address, ping_message, timeout)
 
-        with ThreadPoolExecutor(PING_THREADS, "greet") as pool:
-            try:
-                answers = [*pool.map(ping, addresses)]
-            except RuntimeError:  # the system allows no more threads, or the process ends
-                return []
-        return [address for address, answered in zip(addresses, answers, strict=True) if answered]
+        return self._transport.ask_each(addresses, ping)
 
     def is_evidence(self, address: Address, fault: PeerFault, began: MonotonicSeconds) -> bool:
         """Whether a failed request that `began` then counts against the peer (`silence.py`)."""
-        return is_evidence(fault, self.peers[address], began, self._now())
+        return is_evidence(fault, self.peers[address], began, self.now())
 
     def failed(self, address: Address, fault: PeerFault, began: MonotonicSeconds | None = None) -> bool:
         """Records a failed request in the membership. Returns whether it was also counted and logged as a fault.

@@ -6,7 +6,6 @@ work and wake this thread, so a stuck replicator blocks no read and no plain wri
 """
 
 import logging
-import math
 import random
 import threading
 import time
@@ -28,7 +27,8 @@ from gossip.sync.push.pusher import Pusher
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message, State
-from gossip.threads import JOIN_SECONDS, join
+from gossip.sync.wire.transport import Transport
+from gossip.threads import JOIN_SECONDS, join, seconds_until
 
 MAX_LEAVE_MESSAGES = 100
 """Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
@@ -46,27 +46,29 @@ Step = Callable[[float], float]
 log = logging.getLogger("gossipcar.push")
 
 
-def _nothing_due(_: float) -> float:
-    return math.inf
-
-
 class Replicator:
     """Owns the replicator thread. Safe to use from any thread."""
 
     def __init__(
-        self, store: Store, bridge: Bridge, protocol: PeerProtocol, client: PeerClient, links: Links, fanout: int
+        self,
+        transport: Transport,
+        fanout: int,
+        rng: random.Random,
+        store: Store,
+        bridge: Bridge,
+        protocol: PeerProtocol,
+        client: PeerClient,
     ) -> None:
         """`fanout` is how many peers get a push directly. With 0, only writes that wait for acks are sent."""
         self._store = store
         self._bridge = bridge
         self._protocol = protocol
         self._client = client
-        self._links = links
+        self._links = links = Links(transport, client)
         self._fanout = fanout
         self._group_commit = GroupCommit(store.outbox, protocol, client.peers, links, fanout)
-        broadcaster = Broadcaster(protocol, client.peers, fanout, random.Random())
+        broadcaster = Broadcaster(protocol, client.peers, fanout, rng)
         self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
-        self._step_atomic: Step = _nothing_due
         self.wake = partial(wake_after_turn, links.wake)
         """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = self._is_stopping = False
@@ -74,7 +76,7 @@ class Replicator:
         """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
         self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
 
-    def start(self, step_atomic: Step = _nothing_due) -> None:
+    def start(self, step_atomic: Step) -> None:
         """Starts the replicator thread, and makes the store queue the keys of new writes for it.
 
         The thread calls `step_atomic`, the scheduler of atomic commands, each time that it wakes.
@@ -144,7 +146,7 @@ class Replicator:
         """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
         with self._stepped:
             self._links.wake()
-            while self.alive and self._stepped.wait(max(0.0, deadline - time.monotonic())) and not condition():
+            while self.alive and self._stepped.wait(seconds_until(deadline)) and not condition():
                 pass
 
     def _wake_pusher(self) -> None:

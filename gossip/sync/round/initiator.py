@@ -2,7 +2,6 @@
 
 import logging
 import math
-import time
 from collections.abc import Callable, Collection
 
 from gossip.clock import MonotonicSeconds
@@ -27,6 +26,8 @@ whenever the map has grown enough, because copying a large map takes minutes."""
 PING_BUDGET_SECONDS = 1.0
 """Seconds after each round for pinging peers that don't know this node yet. The rest get a ping after later rounds."""
 
+_RECENT_SECONDS = 60.0
+
 log = logging.getLogger("gossipcar.gossip")
 
 
@@ -42,10 +43,16 @@ class Initiator:
         self._protocol = protocol
         self._client = client
         self._peers = client.peers
+        self._now = client.now
         self._bootstrap = bootstrap
         self.is_stopping = self._has_pinged_all = False
         self.last_sync: MonotonicSeconds | None = None
         """When the last sync with a peer succeeded; None before the first."""
+
+    def is_current(self) -> bool:
+        """Returns whether this node serves reads, and has synced so recently that it can't be stale."""
+        is_recent = self.last_sync is not None and self._now() - self.last_sync < _RECENT_SECONDS
+        return is_recent and self._bootstrap.reads.is_open
 
     def stop(self) -> None:
         """Cancels the running syncs and all later ones, except those of the handover."""
@@ -65,16 +72,16 @@ class Initiator:
         gets the cause of a failure, once the membership has recorded it.
         """
         leaving = leaving_by is not None
-        deadline = time.monotonic() + ROUND_SECONDS if leaving_by is None else leaving_by
+        deadline = self._now() + ROUND_SECONDS if leaving_by is None else leaving_by
         result = SyncResult()
         requests = self._protocol.sync_requests(result, leaving)
         message = next(requests)
         fastest: TimedReply | None = None
         has_asked_size = False
-        began = time.monotonic()
+        began = self._now()
         try:
             while message:
-                began = time.monotonic()
+                began = self._now()
                 if began >= deadline or (self.is_stopping and not leaving):
                     if message.opening and result.requests:
                         break  # between two comparisons, this is no fault; the next round transfers the rest
@@ -86,7 +93,7 @@ class Initiator:
                 timeout = max(timeout, REQUEST_SECONDS)
                 peer, size = reply.message.sender, self._store.total_bytes
                 if reply.message.entries and self._bootstrap.on_entries(address, peer, size) and not leaving:
-                    deadline = time.monotonic() + ROUND_SECONDS
+                    deadline = self._now() + ROUND_SECONDS
                 has_asked_size = has_asked_size or self._bootstrap.check_room(address, reply.message)
                 message = requests.send(reply.message)
         except PeerIsSelf:
@@ -104,7 +111,7 @@ class Initiator:
             self._peers.stats.answered(result.peer, result.in_sync, address, fastest.round_trip, fastest.offset)
             self._peers.stats.synced(address, result.succeeded)
         self._client.metrics.syncs_started.add(result.label)
-        self.last_sync = time.monotonic()
+        self.last_sync = self._now()
         self._bootstrap.on_sync(address, result)
         return result
 
@@ -132,7 +139,7 @@ class Initiator:
         The first call pings the joined peers, too, because releases up to 0.4.0 ignore a join.
         """
         if peers := self._peers.unprobed_peers() if self._has_pinged_all else self.peers_to_greet():
-            self._client.ping_all(peers, self._protocol.ping_message(), time.monotonic() + PING_BUDGET_SECONDS)
+            self._client.ping_all(peers, self._protocol.ping_message(), self._now() + PING_BUDGET_SECONDS)
         self._has_pinged_all = True
 
     def log_errors(self, action: Callable[[], SyncResult | None]) -> SyncResult | None:

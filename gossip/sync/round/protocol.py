@@ -13,13 +13,13 @@ Invariants:
 """
 
 import random
-import time
 from collections import deque
 from collections.abc import Callable, Generator
 from functools import lru_cache
 
 from gossip import __version__
 from gossip.clock import MICROS
+from gossip.config.settings import Settings
 from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
@@ -31,7 +31,6 @@ from gossip.sync.round.diff import DiffWriter
 from gossip.sync.staleness import StalenessGuard
 from gossip.sync.wire.codec import encode
 from gossip.sync.wire.messages import (
-    MESSAGE_BUDGET,
     EvictionWatermark,
     GcWatermark,
     Message,
@@ -57,21 +56,18 @@ class PeerProtocol:
         self,
         store: Store,
         bootstrap: Bootstrap,
-        cluster: str,
+        settings: Settings,
         rng: random.Random,
-        budget: int = MESSAGE_BUDGET,
-        now: Callable[[], float] = time.monotonic,
-        name: str = "",
-        host: str = "",
+        budget: int,
+        now: Callable[[], float],
     ) -> None:
-        """`budget` limits the content of each message, in bytes. `name` is this node's name, which peers display.
-        `host` is the IP address that this node advertises in pings."""
+        """`budget` limits the content of each message, in bytes."""
         self.staleness = StalenessGuard(store, bootstrap, now)
         self._store = store
         self._bootstrap = bootstrap
-        self._cluster = cluster
-        self._name = name
-        self._host = host
+        self._cluster = settings.cluster_name
+        self._name = settings.my_pod_name
+        self._host = settings.my_pod_ip
         self._rng = rng
         self._budget = budget
         self._cached_ack = lru_cache(maxsize=16)(self._make_ack)

@@ -57,7 +57,7 @@ class Responder:
         bootstrap: Bootstrap,
         replicator: Replicator,
         voter: Voter,
-        stats: Callable[[], Mapping[str, str]] = dict,
+        stats: Callable[[], Mapping[str, str]],
     ) -> None:
         """`stats` returns the statistics that `doctor` gets from this node over the peer port."""
         self._stats = stats

@@ -5,6 +5,8 @@ that carry pushes use `encode_push` and `decode_response` on their own sockets.
 """
 
 import time
+from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.client import HTTPMessage
 from itertools import groupby
@@ -21,6 +23,8 @@ from gossip.sync.wire.faults import answer_fault, error_fault
 from gossip.sync.wire.http_heads import EXCHANGE_PATH, MAX_ERROR_BYTES, ResponseHead, encode_head
 from gossip.sync.wire.messages import Message, NotAdmitted, NotAuthenticated, TlsRequired, is_small
 from gossip.sync.wire.pool import RECEIVE_BYTES, ConnectionEnded, ConnectionPool, PeerConnection
+
+_CONCURRENT_REQUESTS = 16
 
 _MAX_ADDRESSES = 10_000
 """Peers for which a `Transport` remembers that they accept compression. When there are more, it forgets them all."""
@@ -86,6 +90,15 @@ class Transport(BaseHandler):
         """
         response: PeerResponse = self._opener.open(PeerRequest(address, message), timeout=timeout)
         return response.message
+
+    def ask_each(self, addresses: Collection[Address], ask: Callable[[Address], bool]) -> list[Address]:
+        """Returns the addresses for which `ask` is True. Runs concurrently, so that a dead peer delays no other."""
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS, "greet") as pool:
+            try:
+                answers = [*pool.map(ask, addresses)]
+            except RuntimeError:  # the system allows no more threads, or the process ends
+                return []
+        return [address for address, answered in zip(addresses, answers, strict=True) if answered]
 
     def http_open(self, request: PeerRequest) -> PeerResponse:
         """Makes a request for `urllib`, on a pooled connection if there is one. Raises PeerFault."""

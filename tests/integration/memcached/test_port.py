@@ -5,12 +5,11 @@ import socket
 import pytest
 
 from tests.unit.frontends.http.api import Api
-from tests.unit.frontends.memcached.serving import opened
 
 
 def test_idle_connections_stay_open() -> None:
     with (
-        opened(Api(), MEMCACHED_PORT="0", IDLE_SECONDS="0.1") as (server,),
+        Api(MEMCACHED_PORT="0", IDLE_SECONDS="0.1").serving("memcached") as (server,),
         socket.create_connection(("127.0.0.1", server.port), timeout=1.5) as client,
     ):
         with pytest.raises(TimeoutError):  # the port for HTTP closes them after a sweep, each 0.5 s

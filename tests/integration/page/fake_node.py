@@ -4,13 +4,14 @@ import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.keys import list_keys
 from gossip.frontends.http.reports.status import status_page
 from gossip.frontends.http.reports.usage import report_usage
-from gossip.frontends.http.routes import Route, Router
+from gossip.frontends.http.router import Route, Router
 from gossip.frontends.http.watch import watch
 from gossip.frontends.services import Services
 from gossip.net.http.request import Request
@@ -38,7 +39,6 @@ class FakeNode:
 
     def __init__(self) -> None:
         self._api = Api(node_id=0xABCD)
-        self._api.services.monotonic = time.monotonic
         self.store = self._api.store
         self.peers: list[dict[str, Any]] = []
         self.silent_addresses: list[str] = []
@@ -77,7 +77,8 @@ class FakeNode:
             Route("GET", "/usage", report_usage, is_slow=True),
             Route("GET", "/watch", watch, streams=True),
         )
-        router = Router(routes, self._api.services)
+        services = replace(self._api.services, monotonic=time.monotonic)
+        router = Router([route.bind(services) for route in routes], services.ignored_input, {})
         access = AccessControl(router, tokens=lambda: (self.token.encode(),) if self.token else ())
         server = HttpServer("127.0.0.1", 0, access, Limits(), route_version=access.version)
         server.start()

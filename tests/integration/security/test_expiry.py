@@ -131,7 +131,7 @@ def test_running_node_warns_until_its_files_are_renewed(tmp_path: Path) -> None:
     assert line.startswith("warning certificate: this node's certificate expires at ")
     with running(PEER_TLS_CERT=cert, PEER_TLS_KEY=key, PEER_TLS_CA=authority.path("ca.crt"), HEALTH_PORT="0") as node:
         wait_until(lambda: 0.9 <= near_limit.ratios()["certificate"] < 0.91, what="the warning")
-        report = doctor(f"--client-port={node.servers['clients'][0].port}")
+        report = doctor(f"--client-port={node.ports.servers['clients'][0].port}")
         assert (report.about("certificate"), report.about("limits")) == ([line], [])
         authority.issue()
         wait_until(lambda: not near_limit.ratios()["certificate"], what="the end of the warning")

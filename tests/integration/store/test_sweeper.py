@@ -15,7 +15,7 @@ def test_sweeper_frees_expired_values() -> None:
     store = make_store(wall=wall_micros)
     store.write(b"k", b"v" * 1000, encode_attributes(wall_micros() + MICROS // 10))
     assert store.total_bytes > 1000
-    sweeper = Sweeper(store)
+    sweeper = Sweeper(store, each_second=lambda: None)
     sweeper.start()
     wait_until(lambda: store.total_bytes < 100, what="the memory to come back")
     assert sweeper.alive
@@ -26,7 +26,7 @@ def test_sweeper_frees_expired_values() -> None:
 def test_sweeper_survives_a_failed_sweep(caplog: pytest.LogCaptureFixture) -> None:
     store = make_store(wall=wall_micros)
     store.remove_expired = lambda: 1 // 0
-    sweeper = Sweeper(store)
+    sweeper = Sweeper(store, each_second=lambda: None)
     with caplog.at_level(logging.ERROR):
         sweeper.start()
         wait_until(lambda: "removing expired keys failed" in caplog.text, what="a line in the log")

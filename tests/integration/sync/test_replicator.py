@@ -13,7 +13,6 @@ import pytest
 from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Step, VoteRequest
 from gossip.atomic.round_trip import RoundTrip
-from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.net.blocking import blocking_allowed
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
@@ -29,7 +28,6 @@ from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.push import links
 from gossip.sync.push.acks import PendingWrite
-from gossip.sync.push.links import Links
 from gossip.sync.push.replicator import Replicator
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 from gossip.sync.wire import codec
@@ -57,9 +55,11 @@ class Writer:
         client = PeerClient(self.peers, transport, self.faults, self.metrics)
         self.steps = []
         """Functions to call on the replicator thread."""
-        bridge = Broker(self.store).bridge
-        self.links = Links(transport, client)
-        self.replicator = Replicator(self.store, bridge, make_protocol(self.store), client, self.links, fanout=8)
+        bridge = Broker(self.store, is_alone=lambda: False).bridge
+        self.replicator = Replicator(
+            transport, 8, random.Random(), self.store, bridge, make_protocol(self.store), client
+        )
+        self.links = self.replicator._links
 
     def __enter__(self):
         self.replicator.start(self._step)
@@ -98,7 +98,7 @@ def peer_ports(count, signed=False):
     with ExitStack() as stack:
         addresses, stores = [], []
         for number in range(1, count + 1):
-            api = Api(PEER_ROUTES, node_id=number, signer=make_signer() if signed else None)
+            api = Api(is_peer_port=True, node_id=number, signer=make_signer() if signed else None)
             server = HttpServer("127.0.0.1", 0, api.route, Limits())
             server.start()
             stack.callback(server.stop)

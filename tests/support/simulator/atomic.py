@@ -12,32 +12,22 @@ from collections import deque
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
-from types import SimpleNamespace
 
-from gossip.atomic.coordinator import LocalNode
 from gossip.atomic.errors import Unconfirmed
 from gossip.atomic.execution import Execution
-from gossip.atomic.folding import Folder
 from gossip.atomic.job import Job
-from gossip.atomic.participant import Participant
-from gossip.atomic.reservations import Reservations
 from gossip.atomic.scheduler import Environment, Scheduler
-from gossip.atomic.turns import Turns
 from gossip.clock import MICROS, HybridClock
 from gossip.keyspace.atomic import RESERVE_SECONDS
-from gossip.observability.logs import FaultReporter
-from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.store.errors import WriteRefused
 from gossip.store.store import Store
-from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.wait_setting import ALL, MAJORITY
-from gossip.sync.round.responder import Responder
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import PeerDead, PeerFault
-from tests.support.fakes import NOON, make_protocol
+from tests.support.fakes import NOON
+from tests.support.outside import FakeNetwork, sync_layer
 
 PORT = 46747
 
@@ -166,27 +156,14 @@ class Node:
             lambda: NOON + round((world.now + self.skew_seconds) * MICROS), lambda: round(self.now() * MICROS)
         )
         self.store = Store(world.rng.getrandbits(64), clock)
-        self.peers = Membership(lambda: self.listed, {address}, world.rng, self.now, PORT)
-        self.protocol = make_protocol(self.store, now=self.now)
-        self.client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.now)
-        reservations, turns = Reservations(self.now), Turns(self.store.node_id, self.now)
-        self.reservations = reservations
-        participant = Participant(
-            self.store, reservations, turns, self.protocol, nullcontext(), self._on_release, self.consents
-        )
-        bootstrap, replicator = SimpleNamespace(is_ready=True), SimpleNamespace(relay=lambda message: None)
-        self.responder = Responder(self.protocol, self.client, bootstrap, replicator, participant)
-        local = LocalNode(
-            store=self.store,
-            peers=self.peers,
-            reservations=reservations,
-            turns=turns,
-            participant=participant,
-            isolate=lambda keys: nullcontext(),
+        sync = sync_layer(self.store, FakeNetwork(lambda: self.listed, own_addresses={address}), self.now, world.rng)
+        self.peers, self.protocol, self.client = sync.peers, sync.protocol, sync.client
+        environment = Environment(
             now=self.now,
             rng=world.rng,
-        )
-        environment = Environment(
+            mutex=nullcontext(),
+            isolate=lambda keys: nullcontext(),
+            consents=self.consents,
             send=self._send_request,
             wake=self._wake,
             start_thread=self._start_thread,
@@ -195,8 +172,10 @@ class Node:
             view=lambda draft: draft,
             on_group=lambda: None,
         )
-        self._scheduler = Scheduler(local, self.protocol, environment)
-        self.folder = Folder(self.store, self.peers, self._scheduler.submit, self.now, world.rng)
+        self._scheduler = scheduler = Scheduler(self.store, sync.peers, sync.protocol, environment)
+        self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
+        self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)
+        """The responder, under its name in earlier releases, whose simulated nodes run in this world, too."""
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
         self.unfinished = 0
@@ -263,7 +242,7 @@ class Node:
 
         def arrive():
             if peer := world.nodes.get(address):
-                peer._do(lambda: respond(peer.responder.answer(codec.encode(message), self.address.host)))
+                peer._do(lambda: respond(peer.receiver.answer(codec.encode(message), self.address.host)))
             else:
                 respond(PeerDead("connection refused"))
 
@@ -303,9 +282,6 @@ class Node:
         outcome.is_done, outcome.seconds = True, self.world.now - started
         self.unfinished -= 1
         self._scheduler.on_answered(job)
-
-    def _on_release(self, keys):
-        self._scheduler.on_release(keys)
 
     def _wake(self, seconds=0.0):
         at = self.world.now + seconds

@@ -188,7 +188,7 @@ def only_ack(cluster, monkeypatch):
 
 
 def miss_a_peer(cluster, monkeypatch):
-    cluster.last.services.peers.failed(Address("10.0.0.2", 46747), State.UNREACHABLE)
+    cluster.last.sync.peers.failed(Address("10.0.0.2", 46747), State.UNREACHABLE)
 
 
 @pytest.mark.parametrize("fault", [lose_requests, only_ack, miss_a_peer])
@@ -200,7 +200,7 @@ def test_fold_needs_the_consent_of_each_node(fault):
         fold(cluster)
     assert shards(cluster) == [4, 4, 4]
     cluster.is_lost = lambda node_id, step: False
-    cluster.last.services.peers.succeeded(Address("10.0.0.2", 46747), 2)
+    cluster.last.sync.peers.succeeded(Address("10.0.0.2", 46747), 2)
     fold(cluster)
     assert shards(cluster) == [0, 0, 0]
 

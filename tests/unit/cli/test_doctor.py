@@ -217,14 +217,17 @@ def test_password_is_no_warning_if_its_port_is_closed_or_needs_a_token(tmp_path:
 
 def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> None:
     with running() as node:
-        flags = f"--client-port={node.servers['clients'][0].port}", f"--peer-port={node.servers['peers'][0].port}"
+        flags = (
+            f"--client-port={node.ports.servers['clients'][0].port}",
+            f"--peer-port={node.ports.servers['peers'][0].port}",
+        )
         before = doctor(*flags)
         for protocol, command in (("redis", "hset"), ("redis", "eval"), ("redis", "hset"), ("memcached", "unknown")):
-            node.metrics.refused_commands.add(protocol, command)
-        node.metrics.unacked_writes.add("redis")
-        node.metrics.atomic_commands.add("ok", 7)
-        node.metrics.atomic_commands.add("no_majority", 2)
-        node.metrics.atomic_fallbacks.add("too_many_keys", 3)
+            node.context.metrics.refused_commands.add(protocol, command)
+        node.context.metrics.unacked_writes.add("redis")
+        node.context.metrics.atomic_commands.add("ok", 7)
+        node.context.metrics.atomic_commands.add("no_majority", 2)
+        node.context.metrics.atomic_fallbacks.add("too_many_keys", 3)
         report = doctor(*flags)
     assert report.about("commands") == [
         "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "

@@ -87,8 +87,8 @@ def test_doctor_blames_the_limit_instead_of_the_network(set_cgroups, monkeypatch
     set_cgroups(throttled(0))
     with running(MY_POD_NAME="shop-1") as node:
         set_cgroups(throttled(100))
-        node.metrics.unacked_writes.add("redis")
-        client_port, peer_port = (node.servers[name][0].port for name in ("clients", "peers"))
+        node.context.metrics.unacked_writes.add("redis")
+        client_port, peer_port = (node.ports.servers[name][0].port for name in ("clients", "peers"))
         beside = partial(doctor, f"--client-port={client_port}", f"--peer-port={peer_port}")
         wait_until(lambda: beside().about("CPU")[0].startswith("warning"), what="the warning")
         report, of_peer = beside(), doctor(f"--peers=127.0.0.1:{peer_port}")

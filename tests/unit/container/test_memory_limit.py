@@ -90,5 +90,5 @@ def test_running_node_notices_a_new_limit_and_the_doctor_asks_the_node(set_cgrou
     set_cgroups({"memory.max": 2**40})
     with running() as node:
         set_cgroups({"memory.max": 128 * MIB})
-        flag = f"--client-port={node.servers['clients'][0].port}"
+        flag = f"--client-port={node.ports.servers['clients'][0].port}"
         wait_until(lambda: doctor(flag, MAX_STORE_BYTES="10Mi").about("memory") == [f"warning memory: {TOO_LOW}"])

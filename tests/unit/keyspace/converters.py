@@ -1,11 +1,11 @@
 """Nodes with converters, whose ticks and gossip the test drives."""
 
 import threading
+from unittest import mock
 
 from gossip.config.settings import load_settings
 from gossip.config.shared_settings import shared_values
-from gossip.keyspace.conversion import Converter
-from gossip.keyspace.protection import Protection
+from gossip.sync.peers.peer_client import PeerClient
 from tests.unit.keyspace.cluster import Cluster
 
 
@@ -18,15 +18,15 @@ class Nodes(Cluster):
     """Three nodes with the settings in `environ`, and a converter each. The first node has `first_policy`."""
 
     def __init__(self, first_policy="volatile-lru", limits=None, **environ):
-        settings = load_settings({}, environ)
-        super().__init__(3, limits, cache_prefixes=tuple(map(str.encode, settings.cache_prefixes)))
-        self.first.store.eviction_policy = first_policy
+        self._first_policy = first_policy
         self.peer_stats = [stats_of(environ)] * 2
-        self.protections = [Protection(node.store, settings, lambda: self.peer_stats) for node in self.nodes]
-        self.converters = [
-            Converter(node.store, node.services.executor, node.services.new_write_record(), protection, 1)
-            for node, protection in zip(self.nodes, self.protections, strict=True)
-        ]
+        with mock.patch.object(PeerClient, "ask_stats", lambda *_: self.peer_stats):
+            super().__init__(3, limits, **environ)
+        self.protections = [api.node.keyspace.protection for api in self.nodes]
+        self.converters = [api.node.keyspace.converter for api in self.nodes]
+
+    def _node(self, own_id, **options):
+        return super()._node(own_id, eviction_policy=self._first_policy if own_id == 1 else "volatile-lru", **options)
 
     def copy(self, api):
         """Gives each node the map of another node, as in a rollout. Returns the nodes."""

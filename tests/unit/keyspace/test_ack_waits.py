@@ -27,8 +27,8 @@ def test_write_of_over_2000_keys_is_sent_in_batches(delete, keys, messages):
     cluster, sizes = Cluster(2), []
     for number in range(keys):
         cluster.write(b"k%d" % number, b"1")
-    replicate = cluster.first.services.replicate
-    cluster.first.services.replicate = lambda write: (sizes.append(len(write.keys)), replicate(write))
+    replicate = cluster.first.replicate
+    cluster.first.replicate = lambda write: (sizes.append(len(write.keys)), replicate(write))
     assert delete(cluster.first) == keys
     assert (sizes, cluster.last.store.key_count) == (messages, 0)
 
@@ -38,11 +38,11 @@ def test_each_batch_of_an_http_write_has_the_whole_timeout(process_clock):
     cluster = Cluster(2)
     for number in range(2001):
         cluster.write(b"k%d" % number, b"1")
-    replicate = cluster.first.services.replicate
+    replicate = cluster.first.replicate
 
     def ack_after_half_a_second(write):
         process_clock.now += 0.5
         replicate(write)
 
-    cluster.first.services.replicate = ack_after_half_a_second
+    cluster.first.replicate = ack_after_half_a_second
     assert (cluster.first.delete("/keys?prefix=k&wait=all").status, cluster.last.store.key_count) == (200, 0)

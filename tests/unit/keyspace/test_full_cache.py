@@ -25,7 +25,7 @@ def repeat(pod, command, count):
 
 
 def metrics(api):
-    return text_of(prometheus_metrics(api.services, request=None))
+    return text_of(prometheus_metrics(api.status, request=None))
 
 
 # Tags

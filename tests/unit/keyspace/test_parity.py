@@ -15,8 +15,6 @@ from typing import NamedTuple
 import pytest
 
 from gossip.atomic.participant import entry_keys
-from gossip.config.settings import load_settings
-from gossip.frontends.http.ports import open_client_port
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_TABLE
 from gossip.frontends.redis.command_table import COMMANDS as REDIS_TABLE
@@ -26,7 +24,7 @@ from gossip.store.table import StoreLimits
 from tests.support.resp import Client
 from tests.support.scripts import needs_lupa
 from tests.unit.frontends.http.api import Api
-from tests.unit.frontends.memcached.serving import NO_CREDENTIALS, Memcached
+from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.commands.dialogues import DIALOGUES
 from tests.unit.frontends.redis.serving import Redis
 from tests.unit.keyspace.cluster import Cluster
@@ -52,7 +50,7 @@ class Path(NamedTuple):
 
 
 def new_cluster(path: Path) -> Cluster:
-    return Cluster(path.nodes, StoreLimits(store_bytes=STORE_BYTES))
+    return Cluster(path.nodes, StoreLimits(store_bytes=STORE_BYTES), CLIENT_ORIGINS=ORIGIN)
 
 
 def keys_at(node: Api) -> list[bytes]:
@@ -262,11 +260,8 @@ def read_response(stream, has_comparable_body: bool = True) -> tuple[int, dict[s
 @cache
 def run_requests(path: Path, is_full: bool, headers: Sequence[tuple[str, str]]) -> dict:
     cluster, results = new_cluster(path), {}
-    settings = load_settings({}, {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "CLIENT_ORIGINS": ORIGIN})
-    (server,) = open_client_port(settings, cluster.first.services, NO_CREDENTIALS)
     job = HttpRequest(412, "DELETE", "/map/job", None, (("If-None-Match", "*"),))
-    server.start()
-    try:
+    with cluster.first.serving("clients") as (server,):
         for request in HTTP_REQUESTS + HTTP_REPORTS:
             add_numbers(cluster)
             client = socket.create_connection(("127.0.0.1", server.port), 30)
@@ -276,9 +271,6 @@ def run_requests(path: Path, is_full: bool, headers: Sequence[tuple[str, str]]) 
                 assert not first or read_response(stream)[0] == job.status
                 response = read_response(stream, has_comparable_body=request in HTTP_REQUESTS)
             results[request] = response, contents(cluster, path)
-    finally:
-        server.stop()
-        cluster.first.services.streamer.stop()
     return results
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.keyspace.seeds import Seeds
+from gossip.store.maintenance.seeds import Seeds
 from tests.unit.frontends.http.api import Api
 
 
@@ -58,7 +58,7 @@ def test_command_suits_a_shell_and_shows_no_secret(monkeypatch, path, argument):
 
 
 def test_large_file_is_named_in_part_and_compared_less_often(monkeypatch):
-    monkeypatch.setattr("gossip.keyspace.seeds._KEYS_PER_SECOND", 20)
+    monkeypatch.setattr("gossip.store.maintenance.seeds._KEYS_PER_SECOND", 20)
     keys = [f"{number:02}" for number in range(25)]
     api, seeds = started(dict.fromkeys(keys, "old"), dict.fromkeys(keys, "new"))
     api.put("/map/00")

@@ -134,9 +134,9 @@ def test_rate_limits_warn_before_keys_leave_no_room_for_them() -> None:
 def test_connections_warn_in_the_doctors_report() -> None:
     with running(MAX_CONNECTIONS="10", REDIS_PORT="0") as node, ExitStack() as stack:
         for _ in range(9):
-            stack.enter_context(socket.create_connection(("127.0.0.1", node.servers["redis"][0].port), 10))
+            stack.enter_context(socket.create_connection(("127.0.0.1", node.ports.servers["redis"][0].port), 10))
         wait_until(lambda: near() == {"connections": 0.9}, what="the warning")
-        report = doctor(f"--client-port={node.servers['clients'][0].port}")
+        report = doctor(f"--client-port={node.ports.servers['clients'][0].port}")
     assert report.about("limits") == [
         "warning limits: within an hour, the node here has reached 90% of the limit on the connections to a port: make "
         "the clients' pools smaller, or raise MAX_CONNECTIONS"

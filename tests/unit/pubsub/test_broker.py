@@ -170,7 +170,7 @@ def test_busy_nodes_share_the_capacity() -> None:
 
 def test_peers_can_not_fill_the_memory_with_messages() -> None:
     store = make_store(1, SMALL)
-    broker = Broker(store)
+    broker = Broker(store, is_alone=lambda: False)
     for node_id in range(100):
         store.merge([(shard_key_of(BATCH, node_id, b"1"), Entry(store.clock.wall(), node_id, b"v" * 9000))])
     assert 300_000 < broker.bridge.batches.size < 330_000

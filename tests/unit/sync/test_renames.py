@@ -6,12 +6,11 @@ import pytest
 
 from gossip.config.settings import load_settings
 from gossip.parsing.address import Address
-from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import ForeignMap
 from gossip.sync.wire.messages import NodeMeta, OtherCluster
-from tests.support.fakes import FakeMonotonicClock
+from tests.support.fakes import FakeMonotonicClock, make_bootstrap
 
 OLD = Address("10.0.0.2", 46747)
 SIBLING = ForeignMap(exists=True, pod="shop-0")
@@ -25,7 +24,7 @@ class NewPod:
         self.clock = FakeMonotonicClock()
         self.peers = Membership(lambda: [OLD], (), random.Random(1), self.clock)
         guard = RenameGuard(load_settings({}, SETTINGS | changes), self.peers, lambda _: self._answer, self.clock)
-        self.bootstrap = Bootstrap(self.peers, now=self.clock, strict=True, renames=guard)
+        self.bootstrap = make_bootstrap(self.peers, now=self.clock, strict=True, renames=guard)
         self.peers.failed(OLD, OtherCluster.state)
         self.bootstrap.advance()
 

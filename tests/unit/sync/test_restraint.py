@@ -10,11 +10,10 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreFull
 from gossip.store.table import StoreLimits
-from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.restraint import MapSize, Restraint
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, State, SyncResult, SyncWindow
-from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_protocol, make_store
+from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_bootstrap, make_protocol, make_store
 
 PEER, SMALL_PEER = Address("10.0.0.2", 46747), Address("10.0.0.3", 46747)
 READY = NodeMeta("test", 2, NOON, NOON, 0, 1000, leaving=False)
@@ -33,7 +32,7 @@ class NewNode:
         self.store = make_store(1, StoreLimits(store_bytes=1000), self.wall)
         self.peers = Membership(lambda: [PEER, SMALL_PEER], (), random.Random(1), self.clock)
         restraint = Restraint(self.store, {PEER: size, SMALL_PEER: MapSize(1000, 1505, 1)}.get)
-        self.bootstrap = Bootstrap(self.peers, now=self.clock, strict=strict, restraint=restraint)
+        self.bootstrap = make_bootstrap(self.peers, now=self.clock, strict=strict, restraint=restraint)
 
     def copy(self, *entries, sender: NodeMeta = READY) -> None:
         """Syncs with a peer that has the map, and with a small one that has started although it can't hold the map."""

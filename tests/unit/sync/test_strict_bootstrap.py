@@ -6,7 +6,6 @@ import pytest
 
 from gossip.parsing.address import Address
 from gossip.store.merge import MergeResult
-from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.discovery import DnsDiscovery
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
@@ -27,7 +26,7 @@ from gossip.sync.wire.messages import (
     TlsRequired,
     UnexpectedAnswer,
 )
-from tests.support.fakes import FakeMonotonicClock
+from tests.support.fakes import FakeMonotonicClock, make_bootstrap
 
 OWN, A, B = (Address(f"10.0.0.{number}", 46747) for number in (1, 2, 3))
 IN_SYNC = SyncResult(NodeMeta("test", 2, 0, 0, 0, 1, leaving=False), in_sync=True)
@@ -42,7 +41,7 @@ class Case:
         self.clock = FakeMonotonicClock()
         self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
         self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
-        self.bootstrap = Bootstrap(self.peers, [self.dns], self.clock, strict=strict)
+        self.bootstrap = make_bootstrap(self.peers, [self.dns], self.clock, strict=strict)
 
     def dns_lists(self, *addresses: Address) -> None:
         self.dns._look_up = lambda record_type: addresses

@@ -49,7 +49,7 @@ class CommandPort:
                 write.share_acks([2])
                 write.finish(True)
 
-            services.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"
+            self.api.replicate, wait = lambda write: threading.Thread(target=ack, args=(write,)).start(), "1"
         self.memory = ClientMemory(self.metrics.evicted_clients, max_reply_bytes)
         self.connection_class, requests = self._connections(
             Port(self.protocol, services, self.memory, tokens, WaitSetting.parse(wait), logs_commands)

@@ -172,7 +172,7 @@ def test_memcached_client_gets_a_reply_of_any_size_as_it_reads() -> None:
 
 def test_missed_majority_ends_a_streamed_reply_between_two_values() -> None:
     with Memcached(wait="majority") as node:
-        node.api.services.peers.is_alone = lambda: False
+        node.api.sync.peers.is_alone = lambda: False
         node.store.put(b"a", VALUE)
         assert node.talk(b"gat 60 a%b\r\n" % (b" x" * 300)).startswith(
             b"VALUE a 0 100000\r\n%b\r\nSERVER_ERROR the write is stored" % VALUE

@@ -1,20 +1,13 @@
 """An in-process node with a memcached port, and a scripted client for it."""
 
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from functools import partial
 
-from gossip.config.settings import load_settings
-from gossip.frontends.connection.memory import ClientMemory
-from gossip.frontends.http.ports import open_client_port
-from gossip.frontends.memcached.connection import MemcachedConnection, open_memcached_port
+from gossip.frontends.memcached.connection import MemcachedConnection
 from gossip.frontends.memcached.items import Outcomes
-from gossip.net.server import Server
-from gossip.observability.metrics import Counter
 from gossip.security.credentials import Credentials
 from tests.support.fake_socket import FakeSocket
 from tests.unit.frontends.connection.command_port import CommandPort
-from tests.unit.frontends.http.api import Api
 from tests.unit.net.http.serving import serve_on_this_thread
 
 NO_CREDENTIALS = Credentials(None, None, tuple)
@@ -57,17 +50,3 @@ def replies_to(packets: Iterable[bytes], **options: object) -> bytes:
 
 
 serving = Memcached
-
-
-@contextmanager
-def opened(api: Api, **settings: str) -> Iterator[list[Server]]:
-    given = load_settings({}, {"CLIENT_PORT": "0", "CLIENT_HOST": "127.0.0.1", **settings})
-    clients = open_client_port(given, api.services, NO_CREDENTIALS)
-    servers = open_memcached_port(given, api.services, NO_CREDENTIALS, ClientMemory(Counter()), clients)
-    for server in servers:
-        server.start()
-    try:
-        yield servers
-    finally:
-        for server in servers + clients:
-            server.stop()

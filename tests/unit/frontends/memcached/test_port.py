@@ -7,7 +7,6 @@ import pytest
 from gossip.net.server import Server
 from gossip.parsing.address import Address
 from tests.unit.frontends.http.api import Api
-from tests.unit.frontends.memcached.serving import opened
 
 
 def ask(server: Server, command: bytes) -> bytes:
@@ -18,18 +17,18 @@ def ask(server: Server, command: bytes) -> bytes:
 
 @pytest.mark.parametrize(("settings", "connections"), [({}, 1024), ({"MAX_CONNECTIONS": "512"}, 512)])
 def test_port_takes_as_many_connections_as_memcached(settings: dict[str, str], connections: int) -> None:
-    with opened(Api(), MEMCACHED_PORT="0", **settings) as (server,):
+    with Api(MEMCACHED_PORT="0", **settings).serving("memcached") as (server,):
         assert server.limits.connections == connections
 
 
 def test_port_is_closed_by_default() -> None:
-    with opened(Api()) as servers:
+    with Api().serving("memcached") as servers:
         assert servers == []
 
 
 def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
-    api = Api(confirmed=(2, True), peers=[Address("10.0.0.2", 46747)])
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="majority") as (server,):
+    api = Api(confirmed=(2, True), peers=[Address("10.0.0.2", 46747)], MEMCACHED_PORT="0", MEMCACHED_WAIT="majority")
+    with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     ((keys, wanted, seconds),) = api.waits
     assert (keys[0], wanted, seconds) == (b"a", "majority", 1.0)
@@ -37,14 +36,14 @@ def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
 
 
 def test_write_of_a_node_without_peers_does_not_wait() -> None:
-    api = Api()
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="all") as (server,):
+    api = Api(MEMCACHED_PORT="0", MEMCACHED_WAIT="all")
+    with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     assert api.waits == []
 
 
 def test_write_that_too_few_peers_have_is_stored_and_logged() -> None:
-    api = Api(confirmed=(1, False), peers=[Address("10.0.0.2", 46747)])
-    with opened(api, MEMCACHED_PORT="0", MEMCACHED_WAIT="all") as (server,):
+    api = Api(confirmed=(1, False), peers=[Address("10.0.0.2", 46747)], MEMCACHED_PORT="0", MEMCACHED_WAIT="all")
+    with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     assert api.services.faults.counts == {"write not confirmed in time": 1}

@@ -9,14 +9,12 @@ import pytest
 
 from gossip.clock import wall_micros
 from gossip.frontends.peer.connection import PeerPortConnection
-from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.net.blocking import may_block
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.store.table import StoreLimits
-from gossip.sync.peers.admission import PeerAdmission
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, encode_head, parse_head
 from gossip.sync.wire.messages import NO_RELAY
@@ -75,13 +73,13 @@ def known_peer(api, claim=""):
         routed.append(head.path)
         return api.route(head)
 
-    connection_class = partial(PeerPortConnection, api.services)
+    connection_class = partial(PeerPortConnection, api.peer_services)
     # With a version that always changes, the request cache hides no request from `route`.
     server = HttpServer("127.0.0.1", 0, route, Limits(), connection_class=connection_class, route_version=object)
     server.start()
     try:
         with connect(server) as connection:
-            peer = Peer(server, connection, claim, api.services.signer and signer_of())
+            peer = Peer(server, connection, claim, api.peer_services.signer and signer_of())
             peer.first_response = peer.push(b"first")
             assert talk(server, b"?\r\n\r\n")  # meanwhile, the connection returns to the event loop
             routed.clear()
@@ -92,7 +90,7 @@ def known_peer(api, claim=""):
 
 @pytest.fixture(params=["signed", "unsigned"])
 def api(request):
-    return Api(PEER_ROUTES, signer=signer_of() if request.param == "signed" else None)
+    return Api(is_peer_port=True, signer=signer_of() if request.param == "signed" else None)
 
 
 def status(response):
@@ -137,7 +135,7 @@ def test_cached_page_takes_no_worker_thread(api, size, takes_worker, packet_byte
 
 
 def test_pipelined_pushes_are_acked_each():
-    api = Api(PEER_ROUTES)
+    api = Api(is_peer_port=True)
     with known_peer(api) as (peer, _):
         requests = peer.request(peer.message(b"a")) + peer.request(peer.message(b"b"))
         assert [peer.send(requests), peer.send(b"")] == [peer.first_response] * 2
@@ -151,15 +149,17 @@ def test_push_with_a_malformed_entry_is_refused(api):
 
 
 def test_push_from_another_cluster_is_refused(api):
-    api.services.initiator.last_sync = api.clock.now
+    api.sync.initiator.last_sync = api.clock.now
     with known_peer(api) as (peer, routed):
         assert text(peer.push(b"later", cluster="other")) == "this node belongs to another cluster\n"
     assert (api.store.key_count, api.services.faults.counts, routed) == (1, {"another cluster": 1}, [])
 
 
 @pytest.mark.parametrize("signer", [None, signer_of()], ids=["unsigned", "signed"])
-def test_value_over_the_limit_is_not_stored(signer):
-    api = Api(PEER_ROUTES, limits=StoreLimits(peer_value_bytes=1000), signer=signer)
+def test_value_over_the_limit_is_not_stored(signer, monkeypatch):
+    limits = StoreLimits(peer_value_bytes=1000)
+    monkeypatch.setattr("gossip.store.layer.store_limits", lambda _: limits)  # no setting lowers this limit
+    api = Api(is_peer_port=True, limits=limits, signer=signer)
     with known_peer(api) as (peer, routed):
         ack = codec.decode(peer.push(b"later", value=bytes(1001)).partition(b"\r\n\r\n")[2])
     assert (ack.refused, api.store.key_count, routed) == (1, 1, [])
@@ -190,7 +190,7 @@ def test_push_from_a_browser_is_refused(api):
     ids=["missing", "secret", "cluster", "old", "from the future"],
 )
 def test_push_without_a_valid_signature_is_refused(signer, fault):
-    api = Api(PEER_ROUTES, signer=signer_of())
+    api = Api(is_peer_port=True, signer=signer_of())
     with known_peer(api) as (peer, routed):
         peer.signer = signer
         assert status(peer.push(b"later")) == 401
@@ -198,7 +198,7 @@ def test_push_without_a_valid_signature_is_refused(signer, fault):
 
 
 def test_signed_push_cannot_be_changed_or_sent_again():
-    api = Api(PEER_ROUTES, signer=signer_of())
+    api = Api(is_peer_port=True, signer=signer_of())
     with known_peer(api) as (peer, routed):
         changed = peer.request(peer.message(b"later")).replace(b"value", b"other")
         assert text(peer.send(changed)) == "the signature does not match the body\n"
@@ -210,8 +210,9 @@ def test_signed_push_cannot_be_changed_or_sent_again():
 
 @pytest.mark.parametrize(("listed", "expected", "keys"), [("127.0.0.1", 200, 2), ("127.0.0.2", 503, 1)])
 def test_unsigned_push_is_accepted_only_from_an_admitted_host(listed, expected, keys):
-    api = Api(PEER_ROUTES, peers=[Address(listed, 1)])
+    api = Api(is_peer_port=True, peers=[Address(listed, 1)], PEER_ADMISSION="discovered")
+    api.sync.admission.known_host = lambda source, claim: source  # only for the first push
     with known_peer(api) as (peer, _):
-        api.services.admission = PeerAdmission(api.services.peers, (), "", fetch=lambda address: None)
+        del api.sync.admission.known_host
         assert status(peer.push(b"later")) == expected
     assert api.store.key_count == keys

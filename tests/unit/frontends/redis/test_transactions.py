@@ -105,7 +105,7 @@ def test_command_that_cannot_be_queued_aborts_the_transaction(command: tuple[obj
 
 def test_missed_majority_fails_the_writes_of_a_pipeline_but_not_its_reads() -> None:
     with serving(wait="majority") as redis:
-        redis.api.services.peers.is_alone = lambda: False
+        redis.api.sync.peers.is_alone = lambda: False
         replies = redis.talk(
             encode("SET", "a", "1"), encode("GET", "a"), transaction(("SET", "a", "2")), encode("PING")
         )

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossip.parsing.address import Address
-from gossip.sync.peers.admission import PeerAdmission
+from gossip.sync.peers.admission import PeerAdmission, new_claim
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import Message, NodeMeta
@@ -23,9 +23,10 @@ class Case:
         self.clock, self.listed, self.lookups, self.called = FakeMonotonicClock(), (OWN, PEER), [], []
         self.peers = Membership(lambda: self.listed, {OWN}, random.Random(1), self.clock, port=46747)
         self.peers.succeeded(PEER, PEER_ID)
-        self.peer = PeerAdmission(self.peers, (), PEER.host)
+        self.claim = new_claim(PEER.host)
+        self.peer = PeerAdmission(self.peers, (), self.claim, self.clock, self._fetch)
         discovery = SimpleNamespace(refresh_now=self.lookups.append)
-        self.admission = PeerAdmission(self.peers, [discovery], OWN.host, self.clock, self._fetch)
+        self.admission = PeerAdmission(self.peers, [discovery], new_claim(OWN.host), self.clock, self._fetch)
 
     def _fetch(self, address: Address) -> str:
         self.called.append(address)
@@ -41,8 +42,8 @@ def test_behind_a_proxy_only_the_right_token_is_admitted(proxy: str) -> None:
     assert case.admit(proxy) is None
     assert case.admit(proxy, f"{PEER.host} guess") is None
     assert case.admit(proxy, node_id=PEER_ID) is None
-    assert case.admit(proxy, case.peer.claim) == PEER.host
-    assert case.admission.known_host(proxy, case.peer.claim) == PEER.host
+    assert case.admit(proxy, case.claim) == PEER.host
+    assert case.admission.known_host(proxy, case.claim) == PEER.host
 
 
 def test_node_id_is_enough_only_for_a_peer_that_makes_no_claims() -> None:
@@ -60,13 +61,13 @@ def test_strangers_cause_few_lookups_and_no_callbacks_to_unlisted_addresses() ->
 
 def test_address_that_has_left_is_admitted_for_another_minute() -> None:
     case = Case()
-    assert case.admit("127.0.0.6", case.peer.claim) == PEER.host
+    assert case.admit("127.0.0.6", case.claim) == PEER.host
     case.listed = (OWN,)
     case.peers.heard(NodeMeta("test", PEER_ID, 0, 0, 0, 1, leaving=True), PEER.host)
     case.clock.now += 59
     assert (case.peers.known(), case.admit(PEER.host)) == ([], PEER.host)
     case.clock.now += 2
-    assert (case.admit(PEER.host), case.admit("127.0.0.6", case.peer.claim)) == (None, None)
+    assert (case.admit(PEER.host), case.admit("127.0.0.6", case.claim)) == (None, None)
 
 
 def test_advertised_address_becomes_a_member_but_is_not_admitted_before_it_answers() -> None:

@@ -36,7 +36,7 @@ def fake_time(process_clock, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace
         process_clock.now += seconds
 
     fake = SimpleNamespace(monotonic=process_clock, sleep=sleep)
-    for module in ("round.initiator", "handover", "catch_up"):
+    for module in ("handover", "catch_up"):
         monkeypatch.setattr(f"gossip.sync.{module}.time", fake)
     return fake
 

@@ -13,7 +13,6 @@ from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, fingerprint
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
@@ -33,6 +32,7 @@ from tests.support.fakes import (
     exchange_between,
     filled,
     items_of,
+    make_bootstrap,
     make_protocol,
     make_store,
     over_the_wire,
@@ -291,7 +291,7 @@ def test_leaving_node_sends_its_latest_writes_first() -> None:
 def test_leaving_node_sends_a_copying_peer_whole_subtrees_without_comparing_their_keys() -> None:
     here, there = filled(1, 500), make_store(2)
     here.recent_writes = lambda: [key for key, _ in here.items()][::10]
-    copying = Bootstrap(Membership(lambda: [Address("here", 1)], (), random.Random(1)))
+    copying = make_bootstrap(Membership(lambda: [Address("here", 1)], (), random.Random(1)))
     send, compared = over_the_wire(make_protocol(there, bootstrap=copying)), 0
     requests = make_protocol(here).sync_requests(SyncResult(), leaving=True)
     message = next(requests)

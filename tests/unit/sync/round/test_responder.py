@@ -1,25 +1,19 @@
 """What a node does with a message, however it arrived."""
 
-import random
+import time
 from collections import deque
-from types import SimpleNamespace
 
 import pytest
 
 from gossip.clock import MICROS
-from gossip.observability.logs import FaultReporter
-from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
-from gossip.sync.bootstrap.phases import Bootstrap
-from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.peer_client import PeerClient
-from gossip.sync.round.responder import Responder
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, Message, State, SyncWindow
 from tests.support.fakes import NOON, make_protocol, make_store
+from tests.support.outside import FakeNetwork, sync_layer
 
 PEER = Address("10.0.0.1", 1)
 
@@ -29,13 +23,11 @@ class Node:
 
     def __init__(self) -> None:
         self.store = make_store(1)
-        self.peers = Membership(lambda: [PEER], (), random.Random(1))
-        self.bootstrap = Bootstrap(self.peers)
         self.relayed: list[Message] = []
-        self.faults, self.metrics = FaultReporter(), Metrics()
-        client = PeerClient(self.peers, None, self.faults, self.metrics)
-        push = SimpleNamespace(relay=self.relayed.append)
-        self.responder = Responder(make_protocol(self.store), client, self.bootstrap, push, voter=None)
+        sync = sync_layer(self.store, FakeNetwork(lambda: [PEER], relay=self.relayed.append), time.monotonic)
+        self.peers, self.bootstrap = sync.peers, sync.bootstrap
+        self.faults, self.metrics = sync.client.faults, sync.client.metrics
+        self.responder = sync.new_responder(voter=None, stats=dict)
 
     def answer(self, message: Message) -> Message:
         return codec.decode(self.responder.answer(codec.encode(message), PEER.host))

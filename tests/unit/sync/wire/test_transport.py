@@ -11,7 +11,6 @@ from urllib.request import OpenerDirector
 
 import pytest
 
-from gossip.frontends.peer.port import PEER_ROUTES
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
@@ -278,7 +277,7 @@ def test_compressed_answer_is_decompressed_within_the_limit() -> None:
 
 
 def test_signed_messages_are_exchanged_compressed_or_not() -> None:
-    api = Api(PEER_ROUTES, signer=make_signer())
+    api = Api(is_peer_port=True, signer=make_signer())
     message = make_protocol(make_store(2)).opening_message()
     endpoint = api.route(request_of(b"POST /exchange HTTP/1.1\r\nHost: x\r\n\r\n").head)
     with serving(endpoint) as server:

@@ -4,7 +4,6 @@ from urllib.parse import quote
 import pytest
 
 from gossip.frontends.http.formats.negotiation import wants_json
-from gossip.frontends.http.routes import CLIENT_ROUTES, Router
 from gossip.net.http.reader import Reader
 from gossip.net.http.request import Request
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -125,7 +124,7 @@ def response_and_reserved_bytes(api: Api, target: str) -> tuple[int, int]:
     head = request_of(f"GET {target} HTTP/1.1\r\nHost: x\r\nAccept: application/json\r\n\r\n".encode(), WIDE).head
     with socket.socket() as unused:
         request = RecordingRequest(head, Reader(unused, WIDE))
-        response = Router(CLIENT_ROUTES, api.services)(head).answer(request)
+        response = api.route(head).answer(request)
         return sum(map(len, response.body)), request.reserved
 
 

@@ -1,0 +1,81 @@
+"""What a node knows about itself. Only reports get it, since it reaches into all layers."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+
+from gossip.config.setting_warnings import NodeWarning, find_setting_warnings
+from gossip.config.shared_settings import shared_values
+from gossip.context import Context
+from gossip.frontends.http.flag_types import MistypedFlags
+from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.keyspace.layer import KeyspaceLayer
+from gossip.net.http.streaming import Streamer
+from gossip.net.server import Server
+from gossip.security.expiry import Expiry, note_expiries
+from gossip.store.layer import StoreLayer
+from gossip.sync.layer import SyncLayer
+
+
+@dataclass
+class NodeStatus:
+    """The first argument of each report. A report only reads."""
+
+    context: Context
+    storage: StoreLayer
+    sync: SyncLayer
+    keyspace: KeyspaceLayer
+    servers: Mapping[str, Sequence[Server]]
+    streamer: Streamer
+    ignored_input: IgnoredInput
+    find_expiries: Callable[[], list[Expiry]]
+
+    def __post_init__(self) -> None:
+        self._started, self.started_at = self.context.now(), self.context.clock.wall()
+        self.setting_warnings = find_setting_warnings(self.context.settings, self.context.environ)
+        self._expiries = self.find_expiries()
+        self._mistyped_flags = MistypedFlags(self.storage.store)
+
+    def tick(self) -> None:
+        """Logs new warnings. Call this each second."""
+        self._expiries = self.find_expiries()
+        note_expiries(self._expiries)
+        if self.sync.bootstrap.reads.is_open:
+            self._mistyped_flags.log_new()
+
+    def warnings(self) -> list[NodeWarning]:
+        """Returns all that the node warns about now."""
+        changing = [
+            NodeWarning("memory", self.context.memory_limit.warning),
+            NodeWarning("sessions", self.keyspace.protection.warning),
+            NodeWarning("tags", self.storage.store.census.tag_warning),
+            NodeWarning("peers", self.sync.stranded.warning),
+            NodeWarning("seeds", self.storage.seeds.warning),
+            *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
+            *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),
+        ]
+        return [*self.setting_warnings, *(warning for warning in changing if warning.text)]
+
+    def public_stats(self) -> dict[str, str]:
+        """Returns the lines of `/stats` that peers and `doctor` also get over the peer port."""
+        shared = ",".join(f"{name}:{value}" for name, value in shared_values(self.context.settings).items())
+        return {"name": self.context.settings.my_pod_name, "sharedSettings": shared, **self.context.cpu_limit.stats}
+
+    def uptime(self) -> int:
+        """Returns the whole seconds since the node started."""
+        return int(self.context.now() - self._started)
+
+    def connections(self) -> dict[str, int]:
+        """Counts the open connections of each port."""
+        return {port: sum(server.connections for server in servers) for port, servers in self.servers.items()}
+
+    def dead_threads(self) -> list[str]:
+        """Names the threads that should be running but have ended."""
+        alive = {
+            "gossip": self.sync.loop.alive,
+            "push": self.sync.replicator.alive,
+            "sweep": self.storage.sweeper.alive,
+            "streams": self.streamer.alive,
+            "discovery": all(discovery.alive for discovery in self.sync.discoveries),
+            **{port: all(server.alive for server in servers) for port, servers in self.servers.items()},
+        }
+        return [name for name, is_alive in alive.items() if not is_alive]

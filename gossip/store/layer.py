@@ -1,0 +1,48 @@
+"""Assembles the lowest layer: the map of this node alone."""
+
+from collections.abc import Callable, Mapping
+
+from gossip.clock import MICROS
+from gossip.config.settings import MIN_ROUNDS_PER_TOMBSTONE, SettingError, Settings
+from gossip.context import Context
+from gossip.store.errors import StoreFull
+from gossip.store.maintenance.seeds import Seeds
+from gossip.store.maintenance.sweeper import Sweeper
+from gossip.store.store import Store
+from gossip.store.table import StoreLimits
+
+
+class StoreLayer:
+    """The store, its seeds and its sweeper."""
+
+    def __init__(
+        self, context: Context, seeds: Mapping[bytes, tuple[bytes, bytes]], each_second: Callable[[], None]
+    ) -> None:
+        """`seeds` has the (value, attributes) of SEED_FILE by key. Raises SettingError if they don't fit."""
+        settings, limits = context.settings, store_limits(context.settings)
+        seeded = Store(0, limits=limits)
+        try:
+            seeded.seed(seeds)
+        except StoreFull:
+            raise SettingError(f"SEED_FILE={settings.seed_file} does not fit into MAX_STORE_BYTES") from None
+        seeded_keys = {key for key, _ in seeded.items()}
+        prefixes = tuple(prefix.encode() for prefix in settings.cache_prefixes)
+        self.store = Store(context.node_id, context.clock, limits, seeded_keys, settings.eviction_policy, prefixes)
+        self.seeds = Seeds(self.store, [*seeded.items()], settings.seed_file)
+        self.sweeper = Sweeper(self.store, each_second)
+
+    def tick(self, has_map: bool) -> None:
+        """Does one second's upkeep."""
+        if has_map:
+            self.seeds.check()
+
+
+def store_limits(settings: Settings) -> StoreLimits:
+    """Returns the limits that the settings put on the store."""
+    return StoreLimits(
+        store_bytes=settings.max_store_bytes,
+        value_bytes=settings.max_value_bytes,
+        skew_micros=round(settings.max_clock_skew * MICROS),
+        tombstone_micros=round(settings.tombstone_ttl * MICROS),
+        min_tombstone_micros=round(max(300.0, MIN_ROUNDS_PER_TOMBSTONE * settings.gossip_interval) * MICROS),
+    )

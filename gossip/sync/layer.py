@@ -1,0 +1,106 @@
+"""Assembles the layer that keeps a store in sync with the peers' stores."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+
+from gossip.clock import MonotonicSeconds
+from gossip.context import Context
+from gossip.pubsub.broker import Broker
+from gossip.store.store import Store
+from gossip.sync.bootstrap.phases import Bootstrap
+from gossip.sync.bootstrap.renames import RenameGuard
+from gossip.sync.bootstrap.restraint import Restraint
+from gossip.sync.bootstrap.rounds import BootstrapRounds
+from gossip.sync.catch_up import CatchUp
+from gossip.sync.handover import Handover
+from gossip.sync.network import Network
+from gossip.sync.pauses import PauseDetector
+from gossip.sync.peers.admission import PeerAdmission
+from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.peers.stranded import StrandedNodes
+from gossip.sync.push.replicator import Step
+from gossip.sync.round.initiator import Initiator
+from gossip.sync.round.loop import GossipLoop
+from gossip.sync.round.protocol import PeerProtocol
+from gossip.sync.round.responder import Responder
+from gossip.threads import seconds_until
+
+
+class SyncLayer:
+    """The membership, the bootstrap, pushes, and the gossip round."""
+
+    def __init__(self, context: Context, store: Store, network: Network, on_copied: Callable[[], object]) -> None:
+        """`on_copied` is called once the node has copied the map, before any client reads."""
+        settings, now, rng, interval = context.settings, context.now, context.rng, context.settings.gossip_interval
+        self._wait_for_successor = settings.wait_for_successor
+        self._is_stopping = False
+
+        self.discoveries = discoveries = network.discoveries
+        self.peers = peers = Membership(
+            network.addresses, network.own_addresses, rng, now, settings.default_peer_port, self._discovery_fails
+        )
+        self.stranded = StrandedNodes(peers)
+        admission = PeerAdmission(peers, discoveries, network.claim, now, network.ask_token_hash)
+        self.admission = admission if settings.checks_admission else None
+        self.client = client = PeerClient(
+            peers, network.transport, context.faults, context.metrics, now, context.clock.wall
+        )
+
+        is_strict = settings.bootstrap_policy == "strict"
+        restraint = Restraint(store, network.ask_map_size)
+        renames = RenameGuard(settings, peers, network.ask_foreign_map, now)
+        self.bootstrap = bootstrap = Bootstrap(peers, discoveries, now, on_copied, is_strict, restraint, renames)
+
+        self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget, now)
+        self.broker = Broker(store, is_alone=lambda: bootstrap.reads.is_open and not peers.known())
+        self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
+
+        self.initiator = initiator = Initiator(store, protocol, client, bootstrap)
+        self.new_responder = partial(Responder, protocol, client, bootstrap, replicator)
+        """Takes the responder's other arguments, which come from higher layers."""
+        self.bootstrap_rounds = rounds = BootstrapRounds(bootstrap, initiator, peers, network.ask_readiness)
+        self.loop = GossipLoop(store, initiator, client, bootstrap, rounds, replicator.in_bulk_load, interval, rng)
+        self.catch_up = CatchUp(initiator, peers, bootstrap, rng)
+        self.pauses = PauseDetector(self.catch_up.on_pause, now, context.clock.wall)
+        self.handover = Handover(store, initiator, peers, interval)
+        self.threads = (replicator, self.pauses, self.loop, *discoveries)
+
+    def _discovery_fails(self) -> bool:
+        return any(discovery.failure for discovery in self.discoveries)
+
+    def start(self, step_atomic: Step) -> None:
+        """Starts the threads. The replicator's also drives `step_atomic`, the scheduler of atomic commands."""
+        for discovery in self.discoveries:
+            discovery.start(is_urgent=lambda: self._is_stopping or self.bootstrap.is_searching())
+        self.loop.start()
+        self.pauses.start()
+        self.replicator.start(step_atomic)
+
+    def tick(self) -> None:
+        """Does one second's upkeep."""
+        self.bootstrap.advance()
+        self.bootstrap.reads.end_overdue_hold()
+        self.stranded.check()
+        self.broker.tick()
+
+    def prepare_stop(self, lookup_seconds: float) -> None:
+        """Looks for the pod that replaces this one. Then holds reads, since peers will stop waiting for this node."""
+        self._is_stopping = True
+        lookups_end = time.monotonic() + lookup_seconds
+        for discovery in self.discoveries:
+            discovery.refresh_now(seconds_until(lookups_end))
+        self.pauses.stop(timeout=0)
+        self.broker.leave()
+        if self.peers.presumed_alive():
+            self.bootstrap.reads.hold_for_stop()
+
+    def hand_over(self, deadline: MonotonicSeconds) -> None:
+        """Ends the rounds, and gives all entries to a peer. Then refuses the held reads, and ends discovery. Blocks."""
+        self.loop.stop(timeout=0)
+        waits = self._wait_for_successor and not self.bootstrap.is_map_elsewhere()
+        self.handover.run(seconds_until(deadline), waits)
+        self.bootstrap.reads.refuse_held_reads()
+        for discovery in self.discoveries:
+            discovery.stop(timeout=0)
