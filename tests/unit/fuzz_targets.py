@@ -8,7 +8,7 @@ from typing import Any, TypeVar, cast
 
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.json_input import parse_items
-from gossip.frontends.http.formats.parameters import parse_path_key, parse_query
+from gossip.frontends.http.formats.url import parse_path_key, parse_query
 from gossip.frontends.http.router import failing_endpoint
 from gossip.net.errors import ClientGone
 from gossip.net.http.parser import parse_head

@@ -15,8 +15,8 @@ from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
 from gossip.frontends.http.formats.json_input import MAX_JSON_ELEMENTS, parse_json
-from gossip.frontends.http.formats.parameters import parse_path_key
 from gossip.frontends.http.formats.text import to_utf8
+from gossip.frontends.http.formats.url import parse_path_key
 from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices

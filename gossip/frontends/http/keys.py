@@ -8,8 +8,9 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_entries
-from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_switch
+from gossip.frontends.http.formats.url import all_values, parse_query
 from gossip.frontends.http.ignored_input import with_warnings
+from gossip.frontends.http.parameters import AFTER, DEFAULT_LIMIT, DELETE_LIMIT, LIMIT, ONE_PREFIX, PREFIX, VALUES
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ, READ_WRITE
@@ -19,9 +20,6 @@ from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.table import LOCK_BATCH_SIZE
-
-DEFAULT_LIMIT, MAX_LIMIT = 1_000, 10_000
-"""The default and the maximum number of keys on one page of a listing."""
 
 PAGE_BYTES = 4 * 2**20
 """A page of a key listing ends early when its keys, and its values if requested, reach this many bytes."""
@@ -43,14 +41,13 @@ class _Page(NamedTuple):
 def list_keys(services: ApiServices, request: Request) -> Response:
     """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
     parameters = parse_query(request.head.query).parameters
-    limit = _parse_limit(parameters)
-    with_values = parse_switch(parameters, "values", "the response includes the values")
-    prefix, after = parameters.get("prefix", "").encode(), parameters.get("after", "").encode()
+    limit, with_values = LIMIT.read(parameters), VALUES.read(parameters)
+    prefix, after = PREFIX.text(parameters).encode(), AFTER.text(parameters).encode()
     keyspace = services.executor.replica_for(READ)
 
     def read() -> _Page:
         with _build_lock:
-            return _read_page(keyspace, prefix, after, limit or DEFAULT_LIMIT, with_values)
+            return _read_page(keyspace, prefix, after, limit, with_values)
 
     def size(page: _Page) -> int:
         return max_json_bytes(keys=page.entries, entries=page.entries.items() if with_values else ())
@@ -85,18 +82,6 @@ def _read_page(keyspace: ReplicaKeyspace, prefix: bytes, after: bytes, limit: in
     return _Page(page, has_more=False)
 
 
-def _parse_limit(parameters: Mapping[str, str]) -> int | None:
-    """Returns the `limit` parameter, a maximum number of keys; None if it is absent. Raises HttpError 422 if
-    invalid.
-    """
-    limit = parameters.get("limit")
-    if limit is None:
-        return None
-    if not (limit.isascii() and limit.isdecimal() and len(limit) <= 5 and 1 <= int(limit) <= MAX_LIMIT):
-        raise HttpError(422, f"limit must be a whole number from 1 to {MAX_LIMIT}, for example limit={DEFAULT_LIMIT}")
-    return int(limit)
-
-
 def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: bool) -> Response:
     """Returns the JSON response for one page of a key listing."""
     keys = [key.decode() for key in page]
@@ -116,10 +101,11 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
     With `limit`, the request examines at most that many keys, and returns the cursor `next` for the following request.
     """
     parameters = parse_query(request.head.query).parameters
-    prefix, after, limit = parameters.get("prefix", "").encode(), parameters.get("after", ""), _parse_limit(parameters)
+    prefix, after = ONE_PREFIX.text(parameters).encode(), AFTER.text(parameters)
+    limit = DELETE_LIMIT.read(parameters) if DELETE_LIMIT.name in parameters else None
     if not prefix:
         raise HttpError(422, "say how the keys to delete begin: DELETE /keys?prefix=<text>")
-    if len(all_values(request.head.query, "prefix")) > 1:
+    if len(all_values(request.head.query, ONE_PREFIX.name)) > 1:
         raise HttpError(422, "give one prefix; send a request for each")
 
     write = Write(services, parameters, READ_WRITE)

@@ -21,8 +21,9 @@ from gossip.frontends.http.formats.encoding import (
 )
 from gossip.frontends.http.formats.json_input import MAX_ITEMS, parse_items, parse_lock
 from gossip.frontends.http.formats.negotiation import asks_for_json
-from gossip.frontends.http.formats.parameters import parse_path_key, parse_query, parse_seconds
+from gossip.frontends.http.formats.url import parse_path_key, parse_query
 from gossip.frontends.http.ignored_input import with_warnings
+from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
@@ -186,10 +187,10 @@ def write_many(services: ApiServices, request: Request) -> Response:
     object.
     """
     keys, parameters = parse_query(request.head.query)
-    if "add" in parameters:
-        return add(services, request, "add")
-    if "renew" in parameters:
-        return renew(services, request, "renew")
+    if OLD_ADD.name in parameters:
+        return add(services, request, OLD_ADD)
+    if OLD_RENEW.name in parameters:
+        return renew(services, request, OLD_RENEW)
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, OVERWRITE, condition)
     if keys:
@@ -199,7 +200,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
             "to write many values, leave out k and send a JSON object",
         )
     store = services.store
-    expiry = expiry_after(store, parse_seconds(parameters["ttl"])) if "ttl" in parameters else 0
+    expiry = expiry_after(store, TTL.read(parameters)) if TTL.name in parameters else 0
     body = request.body
     with parse_lock:
         items, problems = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
@@ -294,7 +295,7 @@ def _write(
 def _refuse_update(parameters: Mapping[str, str]) -> None:
     """Raises HttpError 422 if a PUT without a body has `add` or `renew`: its client meant `POST /map`."""
     for name in map(str.lower, parameters):
-        if name in ("add", "renew"):
+        if name in (OLD_ADD.name, OLD_RENEW.name):
             raise HttpError(422, f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>")
 
 

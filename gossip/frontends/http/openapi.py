@@ -11,6 +11,7 @@ the document, so it keeps to features that code generators understand:
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 
 from gossip import __version__
@@ -281,7 +282,7 @@ def _evaluate_flags(query: Query) -> Spec:
     )
 
 
-_FORMAT_JSON = FORMAT._replace(schema={"type": "string", "enum": ["json"], "default": "json"})
+_FORMAT_JSON = replace(FORMAT, schema={"type": "string", "enum": ["json"], "default": "json"})
 """The document describes the responses in JSON, so it leaves out `format=text`."""
 
 

@@ -1,53 +1,134 @@
 """The query parameters of the client port. `routes.py` lists them for each route, for the router and for OpenAPI.
 
-A handler parses the values itself, and explains an invalid one. The schemas must allow no value that it refuses.
+A handler gets a value from its declaration, as in `TTL.read(parameters)`, which raises HttpError 422 if it is invalid.
+Two are read from the raw query: `k` by `parse_query`, which also returns those `parameters`, and `format` by
+`asks_for_json`.
 """
 
 import re
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from dataclasses import dataclass, replace
+from typing import Any
 
-from gossip.frontends.http.formats.parameters import parse_seconds
-from gossip.frontends.http.keys import DEFAULT_LIMIT, MAX_LIMIT
-from gossip.frontends.http.watch import MAX_POLL_SECONDS
+from gossip.config.settings import PEER_COUNT
+from gossip.frontends.http.formats.url import all_values
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
+from gossip.net.http.response import HttpError
 from gossip.pubsub.batches import MAX_CHANNEL_BYTES
 from gossip.store.counters.rate_limits import MAX_WINDOW_SECONDS
 from gossip.store.entries.entry import MAX_KEY_BYTES, MAX_TTL_SECONDS
+from gossip.sync.push.wait_setting import WaitSetting
 
 Spec = dict[str, Any]
 """A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""
 
+DEFAULT_LIMIT, _MAX_LIMIT = 1_000, 10_000
+"""The default and the maximum number of keys on one page of a listing."""
+_MAX_POLL_SECONDS = 300
+_SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
 
-class Parameter(NamedTuple):
-    """The declaration of a query parameter."""
+
+@dataclass(frozen=True)
+class Parameter:
+    """The declaration of a query parameter whose value is any text. Subclasses parse other values."""
 
     name: str
     schema: Spec
-    """The JSON schema of its value. The type `array` means that the parameter can be repeated."""
+    """The JSON schema of its value, with the bounds and the default. An `array` parameter can be repeated."""
     description: str
+    must_be: str = ""
+    """Ends the error for an invalid value, after "<name> must be"."""
     required: bool = False
     deprecated: bool = False
     needs: str = ""
     """The parameter without which this one has no effect."""
 
-    def allows(self, value: str) -> bool:
-        """Returns whether a value from a URL matches the schema. The values of a switch count in any letter case."""
-        return _matches(self.schema.get("items", self.schema), value.lower() if self.schema is SWITCH else value)
+    def text(self, parameters: Mapping[str, str]) -> str:
+        """Returns the unparsed value, or else the default; empty without either."""
+        return parameters[self.name] if self.name in parameters else str(self.schema.get("default", ""))
 
+    def error(self) -> HttpError:
+        """Returns the error for an invalid value."""
+        return HttpError(422, f"{self.name} must be {self.must_be}")
 
-def _matches(schema: Mapping[str, Any], text: str) -> bool:
-    if schema["type"] == "string":
+    def allows(self, text: str) -> bool:
+        """Returns whether a value matches the schema. `read` accepts each such value, and may accept more."""
+        schema = self.schema.get("items", self.schema)
+        if schema["type"] == "integer":
+            return bool(re.fullmatch("0|-?[1-9][0-9]{0,17}", text)) and self._is_in_range(int(text))
+        if schema["type"] == "number":
+            return bool(_SECONDS.fullmatch(text)) and self._is_in_range(float(text))
+        text = text.lower() if schema is SWITCH else text
         has_length = schema.get("minLength", 0) <= len(text) <= schema.get("maxLength", len(text))
         has_form = bool(re.search(schema.get("pattern", ""), text)) and text.isprintable() and "\ufffd" not in text
         return has_length and has_form and text in schema.get("enum", (text,))
-    if schema["type"] == "integer":
-        number: float | None = int(text) if re.fullmatch("0|-?[1-9][0-9]{0,17}", text) else None
-    else:
-        number = parse_seconds(text)
-    if number is None or number == schema.get("exclusiveMinimum"):
-        return False
-    return bool(schema.get("minimum", number) <= number <= schema.get("maximum", number))
+
+    def _is_in_range(self, number: float) -> bool:
+        is_excluded = number == self.schema.get("exclusiveMinimum")
+        return not is_excluded and bool(self.schema.get("minimum", 0) <= number <= self.schema["maximum"])
+
+
+@dataclass(frozen=True)
+class Integer(Parameter):
+    """A whole number."""
+
+    form: re.Pattern[str] = re.compile("[0-9]{1,15}")
+
+    def read(self, parameters: Mapping[str, str]) -> int:
+        """Returns the number."""
+        return self.parse(self.text(parameters))
+
+    def parse(self, text: str) -> int:
+        """Returns the number for an unparsed value."""
+        if not (self.form.fullmatch(text) and self._is_in_range(number := int(text))):
+            raise self.error()
+        return number
+
+
+class Seconds(Parameter):
+    """A duration, as a decimal number."""
+
+    def read(self, parameters: Mapping[str, str]) -> float:
+        """Returns the seconds."""
+        text = self.text(parameters)
+        return self.check(float(text) if _SECONDS.fullmatch(text) else None)
+
+    def check(self, seconds: float | None) -> float:
+        """Returns valid seconds unchanged, also those from a JSON body. None stands for a value that is no number."""
+        if seconds is None or not self._is_in_range(seconds):
+            raise self.error()
+        return seconds
+
+
+class Switch(Parameter):
+    """On or off, in any letter case."""
+
+    def read(self, parameters: Mapping[str, str]) -> bool:
+        """Returns whether the switch is on."""
+        if not self.allows(text := self.text(parameters).lower()):
+            raise self.error()
+        return text in ("1", "true")
+
+
+class PeerCount(Parameter):
+    """A number of peers, `majority` or `all`."""
+
+    def read(self, parameters: Mapping[str, str]) -> WaitSetting:
+        """Returns how many peers must ack."""
+        if not PEER_COUNT.fullmatch(text := self.text(parameters)):
+            raise self.error()
+        return WaitSetting.parse(text)
+
+
+class Channels(Parameter):
+    """Names or patterns of pub/sub channels."""
+
+    def read_all(self, query: bytes) -> list[bytes]:
+        """Returns each value in a raw query."""
+        names = all_values(query, self.name)
+        if any(not name or len(name.encode()) > MAX_CHANNEL_BYTES or "\ufffd" in name for name in names):
+            raise HttpError(422, f"a {self.name} must have 1 to {MAX_CHANNEL_BYTES} bytes of valid UTF-8")
+        return [name.encode() for name in names]
 
 
 def array(items: Spec) -> Spec:
@@ -70,7 +151,9 @@ SECONDS_TO_LIVE: Spec = {
 _CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
 """`maxLength` counts characters, and a character takes up to four bytes in UTF-8."""
 _AMOUNT: Spec = {"type": "integer", "minimum": 1 - 10**18, "maximum": 10**18 - 1}
-_PAGE_LIMIT: Spec = {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}
+_PAGE_SIZE: Spec = {"type": "integer", "minimum": 1, "maximum": _MAX_LIMIT}
+_LARGE_COUNT: Spec = {**COUNT, "maximum": 10**15 - 1}
+"""Up to 15 digits, the most that the IETF draft's RateLimit headers allow."""
 
 # Parameters of several routes
 
@@ -82,80 +165,108 @@ FORMAT = Parameter(
 """Each route has this parameter."""
 ONE_KEY = Parameter("k", KEY, "the key", required=True)
 KEYS = Parameter("k", {**array(KEY), "minItems": 1}, "keys", required=True)
-TTL = Parameter("ttl", SECONDS_TO_LIVE, SECONDS_TO_LIVE["description"])
+_VALID_TTL = f"a positive number of seconds, up to {MAX_TTL_SECONDS}"
+TTL = Seconds("ttl", SECONDS_TO_LIVE, SECONDS_TO_LIVE["description"], f"{_VALID_TTL}, for example ttl=30")
 PREFIX = Parameter("prefix", STRING, "only keys that begin with this text")
-_AFTER = Parameter("after", STRING, "only keys after this one")
-_WAIT = Parameter(
+AFTER = Parameter("after", STRING, "only keys after this one")
+WAIT = PeerCount(
     "wait",
-    {"type": "string", "pattern": "^([0-9]{1,5}|majority|all)$"},
+    {"type": "string", "pattern": f"^({PEER_COUNT.pattern})$"},
     "return when this many peers have the write; with `majority` or `all`, a condition has one winner among nodes, "
     "and additions and deletes of keys are atomic",
+    must_be="a number of peers, majority or all, for example wait=2",
 )
-_ACK_TIMEOUT = Parameter(
+ACK_TIMEOUT = Seconds(
     "timeout",
     {"type": "number", "minimum": 0, "maximum": round(MAX_WAIT_SECONDS), "default": round(WAIT_SECONDS)},
     "time limit for the acks, in seconds",
+    must_be=f"a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1",
 )
-ACKS = (_WAIT, _ACK_TIMEOUT._replace(needs="wait"))
+ACKS = (WAIT, replace(ACK_TIMEOUT, needs=WAIT.name))
 
-# Parameters of one route each
+# Parameters of one path each, and the lists for its routes
 
-WRITE_MANY = (
-    Parameter("k", {**array(KEY), "maxItems": 1}, "keys", deprecated=True),
-    Parameter("add", _AMOUNT, "use `/add`", deprecated=True),
-    Parameter("renew", SECONDS_TO_LIVE, "use `/renew`", deprecated=True),
-    TTL,
-    *ACKS,
+_VALID_N = "a whole number of up to 18 digits"
+AMOUNT = Integer(
+    "n",
+    {**_AMOUNT, "default": 1},
+    "whole number to add, possibly negative",
+    must_be=f"{_VALID_N}, for example n=5",
+    form=re.compile("-?[0-9]{1,18}"),
 )
-ADD = (ONE_KEY, Parameter("n", {**_AMOUNT, "default": 1}, "whole number to add, possibly negative"), TTL, *ACKS)
-RENEW = (ONE_KEY, TTL._replace(required=True), *ACKS)
-RATE_LIMIT = (
-    Parameter("k", KEY, "what is limited, such as a user or an address", required=True),
-    Parameter(
-        "max",
-        {**COUNT, "minimum": 1, "maximum": 10**15 - 1},
-        "requests allowed in each window; 1 can refuse a client that keeps the limit; instead, "
-        "use PUT with `If-None-Match: *`, `ttl` and `wait=all`",
-        required=True,
-    ),
-    Parameter(
-        "per", {**COUNT, "minimum": 1, "maximum": MAX_WINDOW_SECONDS}, "length of the window in seconds", required=True
-    ),
-    Parameter(
-        "cost", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "how many requests this one counts for; 0 only looks"
-    ),
+ADD = (ONE_KEY, AMOUNT, TTL, *ACKS)
+RENEW = (ONE_KEY, replace(TTL, required=True), *ACKS)
+
+OLD_ADD = Integer("add", _AMOUNT, "use `/add`", f"{_VALID_N}, for example add=5", deprecated=True, form=AMOUNT.form)
+OLD_RENEW = Seconds("renew", SECONDS_TO_LIVE, "use `/renew`", f"{_VALID_TTL}, for example renew=30", deprecated=True)
+WRITE_MANY = (Parameter("k", {**array(KEY), "maxItems": 1}, "keys", deprecated=True), OLD_ADD, OLD_RENEW, TTL, *ACKS)
+
+QUOTA = Integer(
+    "max",
+    {**_LARGE_COUNT, "minimum": 1},
+    "requests allowed in each window; 1 can refuse a client that keeps the limit; instead, "
+    "use PUT with `If-None-Match: *`, `ttl` and `wait=all`",
+    must_be="a whole number of up to 15 digits, at least 1, for example max=5",
+    required=True,
 )
-LIST_KEYS = (
-    PREFIX,
-    _AFTER,
-    Parameter("limit", {**_PAGE_LIMIT, "default": DEFAULT_LIMIT}, "maximum number of keys on a page"),
-    Parameter("values", SWITCH, "`1` to include the values"),
+WINDOW = Integer(
+    "per",
+    {**COUNT, "minimum": 1, "maximum": MAX_WINDOW_SECONDS},
+    "length of the window in seconds",
+    must_be=f"a whole number of seconds, up to {MAX_WINDOW_SECONDS}, for example per=60",
+    required=True,
 )
-DELETE_PREFIX = (
-    Parameter("prefix", KEY, "how the keys begin", required=True),
-    _AFTER,
-    Parameter("limit", _PAGE_LIMIT, "how many keys to look at in this request; all by default"),
-    *ACKS,
+COST = Integer(
+    "cost",
+    {**_LARGE_COUNT, "default": 1},
+    "how many requests this one counts for; 0 only looks",
+    must_be="a whole number and can't exceed max, for example cost=1",
 )
-IMPORT = (
-    Parameter("line", {**COUNT, "maximum": 10**15 - 1, "default": 1}, "number of the first line, for errors"),
-    Parameter("skip_existing", SWITCH, "`1` to leave keys that were written or deleted as they are"),
-    _WAIT,
-    _ACK_TIMEOUT,  # `skip_existing` waits, too
+RATE_LIMIT = (replace(ONE_KEY, description="what is limited, such as a user or an address"), QUOTA, WINDOW, COST)
+
+LIMIT = Integer(
+    "limit",
+    {**_PAGE_SIZE, "default": DEFAULT_LIMIT},
+    "maximum number of keys on a page",
+    must_be=f"a whole number from 1 to {_MAX_LIMIT}, for example limit={DEFAULT_LIMIT}",
+    form=re.compile("[0-9]{1,5}"),
 )
-WATCH = (
-    Parameter("k", array(KEY), "keys"),
-    Parameter("prefix", array(STRING), "watch keys that begin with this text"),
-    Parameter("since", STRING, "continue after the event with this ID; `none` begins with a reset"),
-    Parameter(
-        "timeout",
-        {"type": "number", "minimum": 0, "maximum": round(MAX_POLL_SECONDS)},
-        "long poll: return after the first events, or after this time in seconds",
-    ),
-    Parameter("values", SWITCH, "`1` to get the current values and `synced` after each `reset`; not with `timeout`"),
+VALUES = Switch("values", SWITCH, "`1` to include the values", "1 or 0: with 1, the response includes the values")
+LIST_KEYS = (PREFIX, AFTER, LIMIT, VALUES)
+DELETE_LIMIT = replace(LIMIT, schema=_PAGE_SIZE, description="how many keys to look at in this request; all by default")
+ONE_PREFIX = Parameter("prefix", KEY, "how the keys begin", required=True)
+DELETE_PREFIX = (ONE_PREFIX, AFTER, DELETE_LIMIT, *ACKS)
+
+FIRST_LINE = Integer(
+    "line",
+    {**_LARGE_COUNT, "default": 1},
+    "number of the first line, for errors",
+    must_be="the number of the body's first line, for example line=1",
 )
-PUBLISH = (Parameter("channel", _CHANNEL, "the channel", required=True),)
-SUBSCRIBE = (
-    Parameter("channel", array(_CHANNEL), "get the messages in these channels"),
-    Parameter("pattern", array(_CHANNEL), "get the messages in channels that match, such as `orders.*`"),
+SKIP_EXISTING = Switch(
+    "skip_existing",
+    SWITCH,
+    "`1` to leave keys that were written or deleted as they are",
+    must_be="1 or 0: with 1, keys that exist or were deleted stay as they are",
 )
+IMPORT = (FIRST_LINE, SKIP_EXISTING, WAIT, ACK_TIMEOUT)  # `timeout` needs no `wait`: `skip_existing` waits, too
+
+PREFIXES = Parameter("prefix", array(STRING), "watch keys that begin with this text")
+SINCE = Parameter("since", STRING, "continue after the event with this ID; `none` begins with a reset")
+POLL_TIMEOUT = Seconds(
+    "timeout",
+    {"type": "number", "minimum": 0, "maximum": _MAX_POLL_SECONDS},
+    "long poll: return after the first events, or after this time in seconds",
+    must_be=f"a number of seconds, up to {_MAX_POLL_SECONDS}, for example timeout=30",
+)
+CURRENT_VALUES = Switch(
+    "values",
+    SWITCH,
+    "`1` to get the current values and `synced` after each `reset`; not with `timeout`",
+    must_be="1 or 0: with 1, the stream begins with the current values",
+)
+WATCH = (Parameter("k", array(KEY), "keys"), PREFIXES, SINCE, POLL_TIMEOUT, CURRENT_VALUES)
+
+CHANNEL = Channels("channel", _CHANNEL, "the channel", required=True)
+CHANNELS = Channels("channel", array(_CHANNEL), "get the messages in these channels")
+PATTERNS = Channels("pattern", array(_CHANNEL), "get the messages in channels that match, such as `orders.*`")

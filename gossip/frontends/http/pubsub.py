@@ -14,7 +14,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from gossip.frontends.http.formats.negotiation import asks_for_json
-from gossip.frontends.http.formats.parameters import all_values
+from gossip.frontends.http.parameters import CHANNEL, CHANNELS, PATTERNS
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import KEEPALIVE_SECONDS, STREAM
 from gossip.net.blocking import require_worker
@@ -22,7 +22,7 @@ from gossip.net.http.backlog import SendQueue
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError, Response
 from gossip.pacing import Pacer, tokens_for
-from gossip.pubsub.batches import MAX_CHANNEL_BYTES, Publication
+from gossip.pubsub.batches import Publication
 from gossip.pubsub.broker import MAX_UNREAD_BYTES, SUBSCRIPTION_BYTES, TooManySubscriptions, Wake
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
@@ -63,8 +63,8 @@ def publish(services: ApiServices, request: Request) -> Response:
 
 def subscribe(services: ApiServices, request: Request) -> Response:
     """Subscribes the client to channels and patterns, and raises the StreamResponse that streams their messages."""
-    names = {(name, False): None for name in _parse_names(request.head.query, "channel")}
-    names |= {(pattern, True): None for pattern in _parse_names(request.head.query, "pattern")}
+    names = {(name, False): None for name in CHANNELS.read_all(request.head.query)}
+    names |= {(pattern, True): None for pattern in PATTERNS.read_all(request.head.query)}
     if not names:
         raise HttpError(422, "name channels or patterns: GET /subscribe?channel=<name>&pattern=<pattern>")
     encode = _encode_all_as_json if asks_for_json(request.head) else _encode_all_as_text
@@ -87,21 +87,10 @@ def subscribe(services: ApiServices, request: Request) -> Response:
 @lru_cache(maxsize=128)
 def _parse_channel(query: bytes) -> bytes:
     """Returns the one channel that the query of `POST /publish` names. Raises HttpError 422 otherwise."""
-    names = _parse_names(query, "channel")
+    names = CHANNEL.read_all(query)
     if len(names) != 1:
         raise HttpError(422, "name one channel: POST /publish?channel=<name>")
     return names[0]
-
-
-def _parse_names(query: bytes, parameter: str) -> tuple[bytes, ...]:
-    """Returns the channel names or patterns in a repeatable query parameter. Raises HttpError 422 for an
-    invalid name.
-    """
-    names = all_values(query, parameter)
-    for name in names:
-        if not name or len(name.encode()) > MAX_CHANNEL_BYTES or "\ufffd" in name:
-            raise HttpError(422, f"a {parameter} must have 1 to {MAX_CHANNEL_BYTES} bytes of valid UTF-8")
-    return tuple(name.encode() for name in names)
 
 
 class Subscription:

@@ -6,9 +6,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
-from gossip.frontends.http.formats.parameters import has_parameter
+from gossip.frontends.http.formats.url import has_parameter
 from gossip.frontends.http.ignored_input import IgnoredInput, with_warnings
-from gossip.frontends.http.parameters import Parameter
+from gossip.frontends.http.parameters import WAIT, Parameter
 from gossip.frontends.http.query_review import QueryReviewer, Review
 from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
@@ -125,7 +125,7 @@ class Router:
             endpoint = _receiving_empty_body(endpoint)
         if is_changed_by_proxy(head.headers.get(b"if-match", b"")):
             endpoint = endpoint.map_responses(blame_proxy)
-        return endpoint._replace(waits=True) if has_parameter(query, "wait") else endpoint
+        return endpoint._replace(waits=True) if has_parameter(query, WAIT.name) else endpoint
 
     def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
         """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""

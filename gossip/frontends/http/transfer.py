@@ -13,7 +13,6 @@ Invariants:
 """
 
 import io
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -21,8 +20,9 @@ from typing import Any, NamedTuple
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_value
 from gossip.frontends.http.formats.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock
-from gossip.frontends.http.formats.parameters import parse_query, parse_switch, validate_key
+from gossip.frontends.http.formats.url import parse_query, validate_key
 from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
+from gossip.frontends.http.parameters import FIRST_LINE, PREFIX, SKIP_EXISTING, WAIT
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
 from gossip.keyspace.attributes import (
@@ -47,7 +47,6 @@ _RECORD_OVERHEAD_BYTES = 512 * 1024
 _SWITCHES = ("evictable", "flushable", "counter")
 _MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
 _FIELDS = FieldNames("key", "value", "base64", "ttl", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS)
-_LINE_NUMBER = re.compile("[0-9]{1,15}")
 
 
 class _Record(NamedTuple):
@@ -75,7 +74,7 @@ def export_records(services: ApiServices, request: Request) -> Response:
     The query parameter `prefix` limits the keys. An empty page ends the export. The cursor is in the body, because a
     key can be longer than a URL.
     """
-    prefix = parse_query(request.head.query).parameters.get("prefix", "").encode()
+    prefix = PREFIX.text(parse_query(request.head.query).parameters).encode()
     keyspace, after = services.executor.replica_for(READ), request.body
 
     def read_page() -> list[tuple[bytes, Entry]]:
@@ -124,16 +123,14 @@ def import_records(services: ApiServices, request: Request) -> Response:
     first line.
     """
     parameters = parse_query(request.head.query).parameters
-    skips_existing = parse_switch(parameters, "skip_existing", "keys that exist or were deleted stay as they are")
+    skips_existing = SKIP_EXISTING.read(parameters)
     if skips_existing:
-        write = Write(services, {"wait": "all", **parameters}, ATOMIC)
+        write = Write(services, {WAIT.name: "all", **parameters}, ATOMIC)
     else:
         write = Write(services, parameters, READ_WRITE)
-    first_line = parameters.get("line", "1")
-    if not _LINE_NUMBER.fullmatch(first_line):
-        raise HttpError(422, "line must be the number of the body's first line, for example line=1")
+    first_line = FIRST_LINE.read(parameters)
     with parse_lock:
-        records = _parse_records(services, write.replica.policy_of, request.body, int(first_line))
+        records = _parse_records(services, write.replica.policy_of, request.body, first_line)
     now = write.replica.now()
     live = [record for record in records if not 0 < record.item.expires_at <= now]
     expired = len(records) - len(live)

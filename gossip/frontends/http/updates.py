@@ -3,7 +3,6 @@
 `POST /map` can also add and renew, with other names for the parameters.
 """
 
-import re
 from contextlib import suppress
 from functools import partial
 
@@ -11,7 +10,8 @@ from gossip.clock import UnixMicros
 from gossip.frontends.http.formats.collections_json import max_collection_bytes
 from gossip.frontends.http.formats.conditions import write_condition
 from gossip.frontends.http.formats.encoding import JSON, etag, value_response
-from gossip.frontends.http.formats.parameters import has_parameter, parse_query, parse_seconds
+from gossip.frontends.http.formats.url import has_parameter, parse_query
+from gossip.frontends.http.parameters import AMOUNT, OLD_ADD, OLD_RENEW, TTL, Integer, Seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.keyspace.attributes import Attributes, Item, with_expiry
@@ -28,37 +28,28 @@ from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Condition
 
-_AMOUNT = re.compile(r"-?[0-9]{1,18}")
-
 
 def is_bulk(head: RequestHead) -> bool:
     """Returns whether a `POST /map` request is a bulk write of JSON entries, and neither adds nor renews."""
-    return not (has_parameter(head.query, "add") or has_parameter(head.query, "renew"))
+    return not (has_parameter(head.query, OLD_ADD.name) or has_parameter(head.query, OLD_RENEW.name))
 
 
 def add_to_counter(services: ApiServices, request: Request) -> Response:
     """Adds the query parameter `n`, 1 by default, to a counter. Returns the counter's total at this node as JSON."""
     _refuse_body(request)
-    return add(services, request, "n", JSON)
+    return add(services, request, AMOUNT, JSON)
 
 
-def add(services: ApiServices, request: Request, parameter: str, content_type: str = TEXT) -> Response:
-    """Adds the amount in the query parameter named `parameter` to a counter. Returns the counter's total at
-    this node.
-    """
-    store = services.store
+def add(services: ApiServices, request: Request, parameter: Integer, content_type: str = TEXT) -> Response:
+    """Adds the amount in `parameter` to a counter. Returns the counter's total at this node."""
     keys, parameters = parse_query(request.head.query)
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, INCREMENT, condition)
     if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
-        raise HttpError(
-            422,
-            f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: POST {_path(request)}?k=<key>&{parameter}=5",
-        )
-    amount = parameters.get(parameter, "1")
-    if not _AMOUNT.fullmatch(amount):
-        raise HttpError(422, f"{parameter} must be a whole number of up to 18 digits, for example {parameter}=5")
-    attributes = parse_attributes(store, parameters)
+        example = f"POST {_path(request)}?k=<key>&{parameter.name}=5"
+        raise HttpError(422, f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: {example}")
+    amount = parameter.read(parameters)
+    attributes = parse_attributes(services.store, parameters)
 
     def with_latest_total(response: Response) -> Response:
         # Peers may have added to the counter during the wait for acks.
@@ -66,7 +57,7 @@ def add(services: ApiServices, request: Request, parameter: str, content_type: s
         return response._replace(body=(latest.value or b"", b"\n")) if latest else response
 
     return write.run(
-        lambda keyspace: _add(keyspace, keys[0], int(amount), attributes, condition),
+        lambda keyspace: _add(keyspace, keys[0], amount, attributes, condition),
         keys,
         lambda total: Response(200, (b"%d\n" % total,), content_type),
         after_plain_wait=with_latest_total,
@@ -87,18 +78,17 @@ def _add(keyspace: Keyspace, key: bytes, amount: int, attributes: Attributes, co
 def renew_value(services: ApiServices, request: Request) -> Response:
     """Makes a value expire in `ttl` seconds from now: 204, or 404 if there is no value."""
     _refuse_body(request)
-    return renew(services, request, "ttl")
+    return renew(services, request, TTL)
 
 
-def renew(services: ApiServices, request: Request, parameter: str) -> Response:
-    """Sets a value's TTL to the seconds in the query parameter named `parameter`: 204, or 404 if there is no value."""
-    store = services.store
+def renew(services: ApiServices, request: Request, parameter: Seconds) -> Response:
+    """Sets a value's TTL to the seconds in `parameter`: 204, or 404 if there is no value."""
     keys, parameters = parse_query(request.head.query)
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, IN_PLACE, condition)
     if len(keys) != 1:
-        raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter}=30")
-    expiry = expiry_after(store, parse_seconds(parameters.get(parameter, "")), parameter)
+        raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter.name}=30")
+    expiry = expiry_after(services.store, parameter.read(parameters))
     return write.run(
         lambda keyspace: _renew(keyspace, keys[0], expiry, condition),
         keys,

@@ -7,8 +7,9 @@ import math
 from collections.abc import Callable
 
 from gossip.frontends.http.formats.events import EventEncoder
-from gossip.frontends.http.formats.parameters import all_values, parse_query, parse_seconds, parse_switch
+from gossip.frontends.http.formats.url import all_values, parse_query
 from gossip.frontends.http.formats.watch_filters import WatchFilter
+from gossip.frontends.http.parameters import CURRENT_VALUES, POLL_TIMEOUT, PREFIXES, SINCE
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.snapshot import Snapshot
 from gossip.keyspace.executor import Executor
@@ -18,8 +19,6 @@ from gossip.net.http.streaming import StreamMessages
 
 KEEPALIVE_SECONDS = 15.0
 """Seconds without events after which a stream gets a comment, which keeps proxies from closing the connection."""
-
-MAX_POLL_SECONDS = 300.0
 
 _BOOTSTRAP_POLL_SECONDS = 0.1
 _INDEX_POLL_SECONDS = 0.01
@@ -158,25 +157,18 @@ def watch(services: ApiServices, request: Request) -> Response:
     """Starts a stream or a long poll of changes, by raising a StreamResponse for the streaming thread to send."""
     head, events = request.head, services.events
     keys, parameters = parse_query(head.query)
-    prefixes = tuple(prefix.encode() for prefix in all_values(head.query, "prefix"))
-    last_id = head.headers.get(b"last-event-id", b"").decode("latin-1") or parameters.get("since")
-    poll_until = services.monotonic() + _poll_seconds(parameters["timeout"]) if "timeout" in parameters else None
-    with_values = parse_switch(parameters, "values", "the stream begins with the current values")
+    prefixes = tuple(prefix.encode() for prefix in all_values(head.query, PREFIXES.name))
+    last_id = head.headers.get(b"last-event-id", b"").decode("latin-1") or SINCE.text(parameters)
+    poll_until = services.monotonic() + POLL_TIMEOUT.read(parameters) if POLL_TIMEOUT.name in parameters else None
+    with_values = CURRENT_VALUES.read(parameters)
     if with_values and poll_until is not None:
         raise HttpError(422, "a long poll ends after its first events, so it can't bring the values; leave timeout out")
     services.store.changes.start(services.streamer.wake)
     filter = WatchFilter(frozenset(keys), prefixes)
     if with_values:
-        watcher: Watcher = ValuesWatcher(services, filter, events.parse_id(last_id or ""))
+        watcher: Watcher = ValuesWatcher(services, filter, events.parse_id(last_id))
     else:
         last = events.parse_id(last_id) if last_id else services.store.changes.latest
         watcher = Watcher(events, filter, last, poll_until, services.executor)
     filter_bytes = sum(_FILTER_BYTES + len(name) for name in (*keys, *prefixes))
     raise services.streamer.open(head, STREAM, watcher, filter_bytes)
-
-
-def _poll_seconds(text: str) -> float:
-    seconds = parse_seconds(text)
-    if seconds is None or seconds > MAX_POLL_SECONDS:
-        raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_POLL_SECONDS:g}, for example timeout=30")
-    return seconds

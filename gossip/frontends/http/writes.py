@@ -9,10 +9,10 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
-from gossip.clock import MICROS
-from gossip.config.settings import PEER_COUNT
+from gossip.clock import MICROS, UnixMicros
 from gossip.frontends.http.formats.conditions import condition_failed
-from gossip.frontends.http.formats.parameters import key_error, parse_seconds
+from gossip.frontends.http.formats.url import key_error
+from gossip.frontends.http.parameters import ACK_TIMEOUT, TTL, WAIT
 from gossip.frontends.http.services import ApiServices
 from gossip.keyspace.attributes import (
     Attributes,
@@ -23,12 +23,10 @@ from gossip.keyspace.executor import Client, NotBootstrapped
 from gossip.keyspace.keys import InvalidKey
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import NO_ACKS_NEEDED, Pending
-from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
-from gossip.store.entries.entry import MAX_TTL_SECONDS
 from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
@@ -42,7 +40,6 @@ from gossip.store.errors import (
 )
 from gossip.store.store import Condition, Store
 from gossip.sync.push.acks import Acks
-from gossip.sync.push.wait_setting import WaitSetting
 
 T = TypeVar("T")
 
@@ -112,30 +109,14 @@ def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: 
 
     The expiry comes from the query parameter `ttl`, in seconds. Raises HttpError 422.
     """
-    if "ttl" in parameters:
-        return make_attributes(expiry_after(store, parse_seconds(parameters["ttl"])), content_type=content_type)
+    if TTL.name in parameters:
+        return make_attributes(expiry_after(store, TTL.read(parameters)), content_type=content_type)
     return make_attributes(content_type=content_type) if content_type else _NO_ATTRIBUTES
 
 
-def expiry_after(store: Store, ttl: float | None, parameter: str = "ttl") -> int:
-    """Returns the time `ttl` seconds from now, in microseconds since the Unix epoch.
-
-    Raises HttpError 422 for an invalid `ttl`; the message calls it by the name `parameter`.
-    """
-    if ttl is None or not 0 < ttl <= MAX_TTL_SECONDS:
-        allowed = f"a positive number of seconds, up to {MAX_TTL_SECONDS}"
-        raise HttpError(422, f"{parameter} must be {allowed}, for example {parameter}=30")
-    return store.clock.wall() + math.ceil(ttl * MICROS)
-
-
-def _parse_wait(parameters: Mapping[str, str]) -> tuple[WaitSetting, float]:
-    """Returns the URL parameters `wait` and `timeout`: how many peers must ack, and within how many seconds."""
-    seconds = parse_seconds(parameters.get("timeout", str(WAIT_SECONDS)))
-    if not PEER_COUNT.fullmatch(parameters["wait"]):
-        raise HttpError(422, "wait must be a number of peers, majority or all, for example wait=2")
-    if seconds is None or seconds > MAX_WAIT_SECONDS:
-        raise HttpError(422, f"timeout must be a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1")
-    return WaitSetting.parse(parameters["wait"]), seconds
+def expiry_after(store: Store, ttl: float | None) -> UnixMicros:
+    """Returns the time `ttl` seconds from now. Raises HttpError 422 for an invalid `ttl`, as a JSON body may have."""
+    return store.clock.wall() + math.ceil(TTL.check(ttl) * MICROS)
 
 
 class Write:
@@ -151,10 +132,10 @@ class Write:
         """
         self._services = services
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
-        self.waits = "wait" in parameters
+        self.waits = WAIT.name in parameters
         """Whether the response waits for acks."""
         if self.waits:
-            wanted, seconds = _parse_wait(parameters)
+            wanted, seconds = WAIT.read(parameters), ACK_TIMEOUT.read(parameters)
             record, unacked = services.new_write_record(), services.metrics.unacked_writes
             client = Client(wanted, record, lambda writes, _: unacked.add("http", writes), ack_seconds=seconds)
             self._executor = services.executor.for_client(client)

@@ -20,7 +20,7 @@ class Nodes(Cluster):
     def __init__(self, first_policy="volatile-lru", limits=None, **environ):
         self._first_policy = first_policy
         self.peer_stats = [stats_of(environ)] * 2
-        with mock.patch.object(PeerClient, "ask_stats", lambda *_: self.peer_stats):
+        with mock.patch.object(PeerClient, "ask_stats", side_effect=lambda *_: self.peer_stats):
             super().__init__(3, limits, **environ)
         self.protections = [api.node.keyspace.protection for api in self.nodes]
         self.converters = [api.node.keyspace.converter for api in self.nodes]

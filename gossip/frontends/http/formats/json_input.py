@@ -15,8 +15,8 @@ from typing import Any, TypeGuard
 
 from gossip.frontends.http.formats.collections_json import refuse_marker
 from gossip.frontends.http.formats.encoding import validate_content_type
-from gossip.frontends.http.formats.parameters import validate_key
 from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
+from gossip.frontends.http.formats.url import validate_key
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.keyspace.attributes import (
     Item,

@@ -6,7 +6,7 @@ from typing import TypeVar
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.frontends.http.formats.parameters import parse_query
+from gossip.frontends.http.formats.url import parse_query
 from gossip.net.http.parser import parse_head
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits

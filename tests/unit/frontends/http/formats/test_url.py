@@ -1,6 +1,6 @@
 import pytest
 
-from gossip.frontends.http.formats.parameters import all_values, parse_path_key, parse_query
+from gossip.frontends.http.formats.url import all_values, parse_path_key, parse_query
 from tests.support.fakes import refusal_of
 
 KEYS = [

@@ -1,7 +1,6 @@
-"""Parses keys and parameters from the path and the query of a request."""
+"""Decodes the path and the query of a request into keys and texts. `parameters.py` gives the texts their meaning."""
 
 import re
-from collections.abc import Mapping
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
@@ -13,8 +12,6 @@ _PERCENT = ord("%")
 """The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
 
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
-_SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
-_SWITCHES = {"": False, "0": False, "false": False, "1": True, "true": True}
 
 _KEY_PROBLEMS = {
     KeyProblem.EMPTY: "a key is empty; name it with k=<key>",
@@ -83,19 +80,6 @@ def has_parameter(query: bytes, name: str) -> bool:
     if query.find(name.encode()) < 0:
         return False
     return name.encode() in [parameter.partition(b"=")[0] for parameter in query.split(b"&")]
-
-
-def parse_seconds(text: str) -> float | None:
-    """Parses a non-negative decimal number of seconds. Returns None if the text is no such number."""
-    return float(text) if _SECONDS.fullmatch(text) else None
-
-
-def parse_switch(parameters: Mapping[str, str], name: str, effect: str) -> bool:
-    """Returns whether the query parameter `name` is on. Raises HttpError 422, which explains its `effect`."""
-    is_on = _SWITCHES.get(parameters.get(name, "").lower())
-    if is_on is None:
-        raise HttpError(422, f"{name} must be 1 or 0: with 1, {effect}")
-    return is_on
 
 
 def decode(encoded: bytes) -> str:
