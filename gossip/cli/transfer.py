@@ -7,12 +7,13 @@ the same `Import`.
 import io
 import os
 import tempfile
-from argparse import Namespace
+from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
+from gossip.cli.client_commands import TOO_FEW_PEERS, NewParser, client_parser, duration, peer_count, utf8
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, MayBeSeedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
 from gossip.cli.seed_file import read_seed_batches
@@ -28,8 +29,24 @@ ACK_SECONDS = 10.0
 _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgrade the nodes first"
 
 
-def run_export(client: Client, args: Namespace) -> int:
-    """Runs `gossipcar export`: writes the map's keys, or those with a prefix, to a file or to standard output."""
+def declare_export(new_parser: NewParser) -> None:
+    """Declares `gossipcar export`."""
+    text = "Write the map to a file, as JSON Lines. Each value keeps its expiry, flags and content type."
+    command = client_parser(new_parser, _run_export, text)
+    _add_file(command, "FILE", "the export; standard output by default, which you can pipe to gzip")
+    command.add_argument(
+        "--prefix",
+        type=utf8,
+        default="",
+        help="only keys that begin with this text; those of Redis' databases 1 to 15 begin with db1: to db15:",
+    )
+
+
+def _add_file(command: ArgumentParser, name: str, text: str) -> None:
+    command.add_argument("file", metavar=name, nargs="?", default=STANDARD_STREAM, help=text)
+
+
+def _run_export(client: Client, args: Namespace) -> int:
     if "://" in args.file:
         raise WrongUsage("export writes only files; to copy keys to Redis, see docs/moving-from-redis.md#going-back")
     if args.file == STANDARD_STREAM:
@@ -95,8 +112,50 @@ def _replacing(path: str) -> Iterator[BinaryIO]:
             os.remove(partial)
 
 
-def run_import(client: Client, args: Namespace) -> int:
-    """Runs `gossipcar import`: writes the keys of an export or a seed file to the map, and waits for acks."""
+def declare_import(new_parser: NewParser) -> None:
+    """Declares `gossipcar import`."""
+    text = (
+        "Write the keys of an export, a seed file or a running Redis to the map. From Redis, it copies the keys with "
+        "their TTLs, and reports those that it skips, such as lists. Imported keys replace newer values and bring back "
+        "deleted keys, unless you give --skip-existing; other keys stay."
+    )
+    statuses = (
+        "0 done; 1 Redis has no keys, some of them could not be imported, the map was full and evicted "
+        f"values, or {TOO_FEW_PEERS}; 2 wrong usage; 3 no node answers, or Redis doesn't; 4 the node or Redis refused "
+        "a request, the file is damaged, or standard output cannot be written. With --check: 0 the workload fits; 1 it "
+        "doesn't fit; 4 Redis won't tell enough"
+    )
+    command = client_parser(new_parser, _run_import, text, statuses=statuses)
+    _add_file(
+        command,
+        "FILE|URL",
+        "an export or a seed file, also with gzip, standard input by default; or "
+        "redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE], all databases by default. The password may be in "
+        "REDISCLI_AUTH instead. Use rediss:// for TLS, and add ?ssl_ca_certs=FILE for a private CA",
+    )
+    command.add_argument(
+        "--check",
+        action="store_true",
+        help="import nothing, but say whether the Redis server's workload fits, and with which settings; needs no node",
+    )
+    command.add_argument(
+        "--skip-existing",
+        action="store_true",
+        help="skip each key that a client has written, or that was deleted and still has its tombstone",
+    )
+    command.add_argument(
+        "--wait", metavar="N|majority|all", type=peer_count, default="all", help="peers to wait for, all by default"
+    )
+    command.add_argument(
+        "--timeout",
+        metavar="SECONDS",
+        type=duration,
+        default=ACK_SECONDS,
+        help=f"time limit for the acks of each batch of keys, {ACK_SECONDS:g} by default",
+    )
+
+
+def _run_import(client: Client, args: Namespace) -> int:
     is_piped = args.file == STANDARD_STREAM
     if is_piped and os.isatty(0):
         raise WrongUsage("name the file to import, or send it to standard input")

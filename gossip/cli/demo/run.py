@@ -12,6 +12,7 @@ import signal
 import sys
 import threading
 import time
+from argparse import ArgumentTypeError
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
@@ -19,6 +20,7 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from gossip.cli import DONE, FAILED, fail, write_line
+from gossip.cli.client_commands import NewParser, duration
 from gossip.cli.demo.nodes import ENDED, GREETING, KILLED, STARTING, UP, DemoNode, running_nodes
 from gossip.client import GossipcarError
 
@@ -26,6 +28,8 @@ HINT = "Type kill 3, start 3, help or quit, and press Enter."
 
 _HEADINGS = ("node", "HTTP and status page", "Redis port", "state", "keys", "last write", GREETING)
 _ALIGNED_RIGHT = ("node", "keys")
+_MAX_DEMO_NODES = 50
+"""Maximum for `demo --nodes`: each node takes about 25 MiB, and the table of nodes should fit on a screen."""
 _MAX_MESSAGES = 6
 """Number of recent status messages that the terminal display shows below the table of nodes. With 5 nodes, the whole
 display fits into 80 columns and 24 lines."""
@@ -158,6 +162,25 @@ class Screen(Lines):
         else:
             write_line(f"{table}{prompt}" if typed else f"{_SAVE_CURSOR}{table}{_RESTORE_CURSOR}", end="")
         self._drawn = True
+
+
+def declare_demo(new_parser: NewParser) -> None:
+    """Declares `gossipcar demo`."""
+    text = (
+        "Start a cluster on this machine, write to it every few seconds, and show how the writes replicate. Each node "
+        "has a Redis port, a memcached port, and a client port with a status page. Type help and Enter for the demo's "
+        "commands."
+    )
+    command = new_parser(text, "0 done; 2 wrong usage; 4 a node did not start")
+    command.add_argument("--nodes", metavar="N", type=_node_count, default=5, help="number of nodes, 5 by default")
+    command.add_argument("--seconds", metavar="SECONDS", type=duration, help="quit after this time")
+    command.set_defaults(execute=lambda args: run_demo(args.nodes, args.seconds))
+
+
+def _node_count(argument: str) -> int:
+    if not (argument.isascii() and argument.isdecimal() and 2 <= int(argument) <= _MAX_DEMO_NODES):
+        raise ArgumentTypeError(f"{argument!r} must be a whole number from 2 to {_MAX_DEMO_NODES}")
+    return int(argument)
 
 
 def run_demo(count: int, seconds: float | None) -> int:

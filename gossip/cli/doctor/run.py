@@ -14,13 +14,14 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from gossip.cli import DONE, NEGATIVE, write_line
+from gossip.cli.client_commands import NewParser
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
 from gossip.cli.doctor.causes import check_cpu, check_wait_numbers, compare_settings, is_throttled
 from gossip.cli.doctor.peers import NameLookup, PeerCheck, bind_problem, is_own_host
 from gossip.cli.doctor.ports import PortCheck
 from gossip.cli.doctor.reports import check_atomic_commands, check_refusals
 from gossip.config.setting_warnings import find_setting_warnings
-from gossip.config.settings import SETTINGS, SettingError, Settings, load_settings
+from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.container.memory_limit import MemoryLimit
 from gossip.frontends.http.ignored_input import IgnoredInput
@@ -32,6 +33,17 @@ from gossip.sync.push.links import MAX_LINKS
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 
 _NO_NODE = ok("node", "no node runs here")
+
+
+def declare_doctor(new_parser: NewParser) -> None:
+    """Declares `gossipcar doctor`, which takes the flags of a node."""
+    text = (
+        "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
+        "flags and environment of the node, before the node starts or beside it. It changes nothing."
+    )
+    command = new_parser(text, "0 nothing is wrong; 1 a check found a problem; 2 wrong usage")
+    add_flags(command)
+    command.set_defaults(execute=lambda args: run_doctor(vars(args)))
 
 
 def run_doctor(flags: Mapping[str, str | None]) -> int:

@@ -82,7 +82,7 @@ def broken(*_, **__):
 @pytest.mark.parametrize(
     ("command", "owner", "name"),
     [
-        ("get a", client_commands, "run_get"),
+        ("get a", client_commands, "_run_get"),
         ("import none", Client, "stats"),
         ("doctor --client-port=1", Client, "stats"),
         ("doctor --client-port=0", ports, "open_servers"),
@@ -104,7 +104,7 @@ def test_own_bug_is_one_line_that_says_so(command, owner, name, monkeypatch) -> 
 
 
 def test_other_error_of_the_system_is_not_blamed_on_standard_output(monkeypatch) -> None:
-    monkeypatch.setattr(client_commands, "run_get", lambda *_: open("none/none"))  # noqa: SIM115
+    monkeypatch.setattr(client_commands, "_run_get", lambda *_: open("none/none"))  # noqa: SIM115
     status, _, errors = run_command(NOWHERE, "get", "a")
     assert (status, "standard output" in errors, "FileNotFoundError" in errors) == (4, False, True)
 
