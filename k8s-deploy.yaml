@@ -1,5 +1,5 @@
 # An example application whose three pods share a map. It needs Kubernetes 1.29 or newer, for native sidecars.
-# For your own application, docs/kubernetes.md has a shorter block to paste, which also sets a peer secret.
+# For your own application, docs/install/kubernetes.md has a shorter block to paste, which also sets a peer secret.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,7 +28,8 @@ metadata:
   name: gossipcar-example
   labels: {app.kubernetes.io/name: gossipcar-example, gossipcar: sidecar}
 spec:
-  replicas: 3 # one can fail while another is replaced; a single one needs WAIT_FOR_SUCCESSOR (docs/keep-the-map.md)
+  # One pod can fail while another is replaced; a single one needs WAIT_FOR_SUCCESSOR (docs/operate/keep-the-map.md).
+  replicas: 3
   minReadySeconds: 10 # for a rollback to releases before 0.4, whose copy may miss the latest writes
   strategy:
     type: RollingUpdate
@@ -64,7 +65,8 @@ spec:
             - {name: SERVICE_DNS_NAME, value: gossipcar-example.$(MY_POD_NAMESPACE).svc} # the Service above
             - {name: CLUSTER_NAME, value: $(MY_POD_NAMESPACE)/gossipcar-example} # each namespace has its own map
             - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}} # so that the node knows itself in DNS
-            - {name: PEER_ADMISSION, value: discovered} # only the Service's pods; a secret is safer (docs/security.md)
+            # Admits only the Service's pods; a secret is safer (docs/operate/security.md).
+            - {name: PEER_ADMISSION, value: discovered}
             - {name: BOOTSTRAP_POLICY, value: strict} # if the map can't be copied, the rollout stalls and keeps it
             - {name: REDIS_PORT, value: "6379"}
             # - {name: CACHE_PREFIXES, value: "db1:,cache/"} # if a cache shares the map; keep the quotes
@@ -82,7 +84,7 @@ spec:
           livenessProbe:
             httpGet: {path: /healthz, port: peers}
             timeoutSeconds: 5 # generous, because a restarted node has to copy the map again
-          resources: # for the default MAX_STORE_BYTES of 64 MiB (docs/sizing.md)
+          resources: # for the default MAX_STORE_BYTES of 64 MiB (docs/operate/sizing.md)
             requests: {cpu: 50m, memory: 192Mi}
             limits: {memory: 448Mi} # none for CPU, because a throttled node delays the writes of all pods
           securityContext: # the pod security standard `restricted`; no `runAsUser`, because OpenShift chooses it

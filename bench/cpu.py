@@ -1,4 +1,4 @@
-"""Measures the CPU that each pod needs for a steady load of writes, for the table in `docs/sizing.md`.
+"""Measures the CPU that each pod needs for a steady load of writes, for the table in `docs/operate/sizing.md`.
 
 One client sends evenly spaced `SETEX` commands to all nodes in turn, with the keys and values of the headline
 benchmark. Each figure is the CPU of an average node in percent of a core, as the median of the runs. "Overloaded" means

@@ -1,7 +1,7 @@
 # Alerting rules for Prometheus. Each `runbook_url` names the heading in docs/runbook.md that says what to do. To make
 # these paths links in your notifications, put the web address of your clone of the repository before `docs/`.
 #
-# The labels `namespace`, `job` and `gossipcar` together identify a map; docs/monitoring.md shows how to set them.
+# The labels `namespace`, `job` and `gossipcar` identify a map; docs/operate/monitoring.md shows how to set them.
 # A range such as [10m] outlasts a deleted pod, so `and on (job, instance, pod) up` ends an alert with its pod.
 groups:
   - name: gossipcar

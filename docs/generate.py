@@ -153,7 +153,7 @@ def generate() -> dict[Path, str]:
     unused = tables()
     pages = {
         page: _MARKED_TABLE.sub(lambda mark: mark[1] + _to_markdown(unused.pop(mark[2])), page.read_text("utf-8"))
-        for page in DOCS.glob("*.md")
+        for page in DOCS.rglob("*.md")
     }
     if unused:
         raise KeyError(f"no page has the tables {[*unused]}")

@@ -1,4 +1,4 @@
-"""The rows of `docs/limits.md`, with their numbers from the code. `generate.py` writes them into the page."""
+"""The rows of `docs/reference/settings.md#limits`, from the code. `generate.py` writes them into the page."""
 
 from gossip.atomic.messages import MAX_KEYS, MAX_KEYS_BYTES
 from gossip.config.settings import load_settings
@@ -39,7 +39,7 @@ def _setting(name: str, unit: str = "") -> str:
 
 LIMITS = {
     "the map": [
-        ("keys and values", _setting("MAX_STORE_BYTES"), "the map is [full](full-map.md)"),
+        ("keys and values", _setting("MAX_STORE_BYTES"), "the map is [full](../operate/sizing.md#a-full-map)"),
         ("number of keys", f"{StoreLimits().entries:,}, in proportion to MAX_STORE_BYTES", "the map is full"),
         ("a string or a collection", _setting("MAX_VALUE_BYTES"), f"413, {_OVER} or `SERVER_ERROR`"),
         (
@@ -57,7 +57,7 @@ LIMITS = {
         (
             "keys of one atomic command, script or transaction",
             f"{MAX_KEYS:,}, and {_size(MAX_KEYS_BYTES)} together",
-            "`UNSUPPORTED` if it is always atomic; others [fall back](replication.md#the-fallback)",
+            "`UNSUPPORTED` if it is always atomic; others [fall back](guarantees.md#the-fallback)",
         ),
     ],
     "HTTP": [
@@ -68,7 +68,7 @@ LIMITS = {
         ("`GET /map` as JSON", f"{_size(MAX_JSON_VALUES)} of values, {_size(MAX_JSON_BYTES)} of JSON", "422"),
         ("`GET /map` of several keys, as lines", "about 2.7 MiB of collections", "422"),
         ("all feature flags in one response", _size(MAX_FLAGS_BYTES), "an error"),
-        ("connections", _setting("MAX_CONNECTIONS"), "[a wait, and at last 503](routes.md#connections)"),
+        ("connections", _setting("MAX_CONNECTIONS"), "[a wait, and at last 503](http.md#connections)"),
         ("watchers and subscribers", _setting("MAX_WATCHERS"), "503"),
         ("their channels or keys together", "about 16,000 channels or 65,000 keys; more with MAX_WATCHERS", "503"),
     ],

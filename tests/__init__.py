@@ -1,4 +1,4 @@
-"""The tests; `docs/testing.md` describes their folders."""
+"""The tests; `docs/internals/development.md#testing` describes their folders."""
 
 import sys
 

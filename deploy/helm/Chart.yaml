@@ -1,5 +1,5 @@
 apiVersion: v2
 name: gossipcar
-description: Templates for the Gossipcar sidecar, its Service and its monitoring. docs/helm.md shows their use.
+description: Templates for the Gossipcar sidecar, its Service and its monitoring. docs/install/helm.md shows their use.
 type: library
 version: 0.11.0

@@ -8,11 +8,11 @@ image: gossipcar:latest
 serviceName: ""
 
 # An existing Secret whose key `secret` holds the peer secret. Empty means no secret: nodes then admit the pods that the
-# Service lists (docs/security.md).
+# Service lists (docs/operate/security.md).
 secretName: gossipcar-peers
 
 # An existing Secret with `tls.crt`, `tls.key` and `ca.crt`, for mutual TLS between the pods. Empty means no TLS.
-# Setting or emptying it loses the map, unless you follow docs/tls.md.
+# Setting or emptying it loses the map, unless you follow docs/operate/security.md#tls-between-pods.
 tlsSecretName: ""
 
 # Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
@@ -29,7 +29,7 @@ seedFile: ""
 # that chart's release.
 monitoringLabels: {}
 
-# Settings of the node (docs/configuration.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` to open those ports.
+# Settings of the node (docs/reference/settings.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` for those ports.
 # The ports, the probes and the Service follow PEER_PORT, HEALTH_PORT and PEER_TLS_CERT.
 env:
   PEER_ADMISSION: discovered

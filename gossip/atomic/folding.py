@@ -10,8 +10,8 @@ each node, which is part of its vote. A node consents if all of these hold; node
 - It will accept the fold's timestamp.
 - It will increment none of the folded counters before the commit or the end of the lease.
 
-Rare races can still lose increments: see "Races with a fold" in `docs/races.md`. `docs/architecture.md` says why
-moving the shards instead is less safe.
+Rare races can still lose increments: see `docs/internals/mechanisms.md#races-with-a-fold`.
+`docs/internals/architecture.md` says why moving the shards instead is less safe.
 
 Invariants:
 

@@ -1,4 +1,4 @@
-"""The requests and votes of atomic commands, and their encoding. `docs/protocol.md` specifies it.
+"""The requests and votes of atomic commands, and their encoding. `docs/internals/protocol.md` specifies it.
 
 They travel in the atomic section of a push and of its ack, next to any entries.
 """

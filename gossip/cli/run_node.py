@@ -176,7 +176,7 @@ def _parser() -> _Parser:
     parser = _Parser(
         usage="%(prog)s [SETTING ...]         start a node\n       %(prog)s COMMAND [ARGUMENT ...]",
         epilog="Each setting is also an environment variable: CLIENT_PORT is --client-port. The flag overrides it. "
-        "docs/configuration.md explains all of them.",
+        "docs/reference/settings.md explains all of them.",
         allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"gossipcar {__version__}")

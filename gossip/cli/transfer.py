@@ -31,7 +31,9 @@ _TOO_OLD = "this node is older than 0.6, and can neither export nor import; upgr
 def run_export(client: Client, args: Namespace) -> int:
     """Runs `gossipcar export`: writes the map's keys, or those with a prefix, to a file or to standard output."""
     if "://" in args.file:
-        raise WrongUsage("export writes only files; to copy keys to Redis, see docs/moving-from-redis.md#going-back")
+        raise WrongUsage(
+            "export writes only files; to copy keys to Redis, see docs/use/moving-from-redis.md#going-back"
+        )
     if args.file == STANDARD_STREAM:
         # If the exported lines go to the terminal, a progress line would garble them.
         if not _export(client, args.prefix, write, show_progress=not os.isatty(1)):
@@ -198,7 +200,7 @@ class Import:
             warn(
                 f"the map had {count_keys(self._keys_before)} before, and an import deletes none: after a rehearsal, "
                 "sessions that have ended at the source are still valid. It also replaces newer values, unless you "
-                "give --skip-existing. See docs/moving-from-redis.md#copy-the-keys-and-switch"
+                "give --skip-existing. See docs/use/moving-from-redis.md#copy-the-keys-and-switch"
             )
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"

@@ -152,7 +152,10 @@ class Event(NamedTuple):
     id: str
     """The event's ID. `client.watch(since=event.id)` resumes a watch after this event."""
     data: dict[str, Any]
-    """The change event's parsed JSON: for a write, the key with its value and metadata. See docs/api-events.md."""
+    """The change event's parsed JSON: for a write, the key with its value and metadata.
+
+    See docs/reference/http.md#watch-changes.
+    """
 
     @property
     def key(self) -> str | None:

@@ -2,7 +2,7 @@
 
 Invariants:
 - One declaration: to add a setting, add a field to `Settings`. The flag, the environment variable, `--help`, the
-  error messages and the row in docs/configuration.md are derived from the field.
+  error messages and the row in docs/reference/settings.md are derived from the field.
 - Precedence: a flag overrides the environment variable, which overrides the default.
 """
 
@@ -81,7 +81,7 @@ class ValueType(NamedTuple):
 
     @property
     def summary(self) -> str:
-        """The allowed values, as `--help` and docs/configuration.md list them."""
+        """The allowed values, as `--help` and docs/reference/settings.md list them."""
         return self.short_form or self.allowed
 
 
@@ -263,7 +263,7 @@ class Setting(NamedTuple):
     """The default value, as the text that a user would write; empty if the setting has no default."""
     type: ValueType
     description: str
-    """The setting's one-line description for `--help` and docs/configuration.md."""
+    """The setting's one-line description for `--help` and docs/reference/settings.md."""
 
     @property
     def name(self) -> str:

@@ -1,4 +1,4 @@
-"""The settings that must be the same on all nodes. The doctor compares them, and `docs/configuration.md` lists them.
+"""The settings that must be the same on all nodes. The doctor compares them; `docs/reference/settings.md` lists them.
 
 Invariant: nodes send these values to their peers, so none may be a secret.
 """

@@ -16,7 +16,7 @@ from gossip.parsing.units import format_size
 
 _MIB = 2**20
 _STORE_FACTOR, _BASE_BYTES = 6, 64 * _MIB
-"""A node needs this multiple of MAX_STORE_BYTES, plus these bytes (`docs/sizing.md`)."""
+"""A node needs this multiple of MAX_STORE_BYTES, plus these bytes (`docs/operate/sizing.md`)."""
 _LARGE_VALUE_BYTES, _LARGE_VALUE_EXTRA_BYTES = 8 * _MIB, 128 * _MIB
 """A MAX_VALUE_BYTES above 8 MiB needs 128 MiB more."""
 _UNLIMITED = 2**60

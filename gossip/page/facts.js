@@ -67,7 +67,7 @@ const LIMITS = JSON.parse(decodeURIComponent(byId('near-limits').dataset.limits)
 /** Formats a list such as `value_bytes:0.85,connections:0.9`. A node that was upgraded meanwhile may have more limits. */
 function formatNearLimits(list) {
   return [...list.matchAll(/(\w+):([\d.]+)/g)].map(([, label, ratio]) => {
-    const { subject = label, remedy = 'see docs/limits.md' } = LIMITS[label] || {};
+    const { subject = label, remedy = 'see docs/reference/settings.md#limits' } = LIMITS[label] || {};
     return `${subject} at ${percent(Number(ratio))} (${remedy})`;
   }).join('; ');
 }

@@ -43,7 +43,8 @@ const podNameOf = (origin) => podNames.get(origin) || `node ${origin}`;
 function olderPeersWarning(peers) {
   const older = peers.filter((peer) => peer.older && !peer.leaving).length;
   if (!older) return '';
-  return `${pluralize(older, 'peer runs', 'peers run')} an older release. Update all pods; until then, see docs/upgrading.md`;
+  return `${pluralize(older, 'peer runs', 'peers run')} an older release. ` +
+    'Update all pods; until then, see docs/operate/upgrading.md';
 }
 
 const stateOf = (peer) => STATE_KEYS[peer.syncState] || peer.syncState;

@@ -155,7 +155,8 @@ def _warn_about_joined_secrets(path: str, lines: Sequence[bytes]) -> None:
     for number, line in enumerate(lines, 1):
         if b"\r" in line and _TEXT.fullmatch(line):
             log.warning(
-                "a carriage return joins two secrets into one; replace that line as in docs/secrets.md#change-a-secret",
+                "a carriage return joins two secrets into one; "
+                "replace that line as in docs/operate/security.md#change-a-secret",
                 extra={"file": path, "line": number},
             )
 

@@ -1,7 +1,7 @@
 """Authenticates the messages between the nodes of a cluster with an HMAC, and protects against replays.
 
 Nodes share a secret. A request carries its time, a nonce, the hash of its body, and an HMAC over all of them. Its
-response carries an HMAC over the same time and nonce. `docs/protocol.md` has the bytes.
+response carries an HMAC over the same time and nonce. `docs/internals/protocol.md` has the bytes.
 
 Invariants:
 

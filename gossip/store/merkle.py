@@ -1,7 +1,7 @@
 """A Merkle tree over the key space (Merkle 1987), as anti-entropy uses it (DeCandia et al. 2007, section 4.7).
 
 Two nodes find out where they differ by comparing hashes from the root down, instead of comparing all keys.
-`docs/protocol.md` says how subtrees are numbered, and what their fingerprints cover.
+`docs/internals/protocol.md` says how subtrees are numbered, and what their fingerprints cover.
 
 Invariants:
 

@@ -146,8 +146,8 @@ class StoreLimits(NamedTuple):
     def memory_bytes(self) -> int:
         """Bytes of estimated memory, overhead included, that the store may take before it evicts cache entries.
 
-        `docs/sizing.md` derives a pod's memory limit from this. A store without cache entries reaches its byte or entry
-        limit first.
+        `docs/operate/sizing.md` derives a pod's memory limit from this. A store without cache entries reaches its byte
+        or entry limit first.
         """
         return 350 * MIN_ENTRY_LIMIT + 6 * self.store_bytes
 

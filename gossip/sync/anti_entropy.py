@@ -2,7 +2,7 @@
 
 A *sync* consists of one or more *comparisons*. A comparison starts at the root of the tree, and each answer
 descends one level, until a node has nothing to add. Both nodes answer by the same rules, which `MessageBuilder`
-implements and the section "Sync" of `docs/protocol.md` specifies. This module does no I/O.
+implements and the section "Sync" of `docs/internals/protocol.md` specifies. This module does no I/O.
 
 Invariants:
 

@@ -1,6 +1,6 @@
 """Builds anti-entropy messages from the store: child hashes, key digests, wanted keys and entries.
 
-The section "Sync" of `docs/protocol.md` specifies how each such item of a peer's message is answered.
+The section "Sync" of `docs/internals/protocol.md` specifies how each such item of a peer's message is answered.
 
 Invariants:
 

@@ -1,6 +1,6 @@
 """Web applications and helpers that the Redis and memcached framework tests share.
 
-Each application is source code with a `{settings}` placeholder, which a test fills from `docs/frameworks.md`.
+Each application is source code with a `{settings}` placeholder, which a test fills from `docs/use/frameworks.md`.
 """
 
 import re
@@ -78,7 +78,7 @@ app = get_wsgi_application()
 
 
 def _section(framework: str) -> str:
-    sections = (DOCS / "frameworks.md").read_text().split("\n## ")
+    sections = (DOCS / "use/frameworks.md").read_text().split("\n## ")
     (section,) = [section for section in sections if section.startswith(f"{framework}\n")]
     return section
 

@@ -61,7 +61,7 @@ def test_openapi_and_the_manual_name_the_type(value_type):
         return " ".join((ROOT / "docs" / name).read_text().split())
 
     assert f"`{value_type.name}`" in VALUE_TYPE["description"]
-    assert f"`{value_type.name}`" in page("api.md")
-    assert f"`{value_type.content_type.decode()}`" in page("protocol.md")
-    assert value_type.plural in page("redis.md")
-    assert value_type.plural in page("redis-import.md")
+    assert f"`{value_type.name}`" in page("reference/http.md")
+    assert f"`{value_type.content_type.decode()}`" in page("internals/protocol.md")
+    assert value_type.plural in page("reference/redis.md")
+    assert value_type.plural in page("use/moving-from-redis.md")

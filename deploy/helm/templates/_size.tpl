@@ -21,7 +21,7 @@
 {{- end -}}
 {{- end }}
 
-{{/* The sidecar's resources. Memory that the values don't set follows the rules of docs/sizing.md. */}}
+{{/* The sidecar's resources. Memory that the values don't set follows the rules of docs/operate/sizing.md. */}}
 {{- define "gossipcar.resources" -}}
 {{- $mapBytes := include "gossipcar.mapBytes" . -}}
 {{- $mapMi := divf ($mapBytes | default 67108864) 1048576 -}}

@@ -121,7 +121,7 @@ def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
         yield warning(
             "releases",
             f"older releases run at {len(older)} of {len(report['peers'])} peers ({names}): update all pods; until "
-            "then, see docs/upgrading.md#while-older-nodes-run",
+            "then, see docs/operate/upgrading.md#while-older-nodes-run",
         )
 
 

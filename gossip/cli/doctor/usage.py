@@ -70,7 +70,7 @@ def _suggest_cache_prefixes(usage: Mapping[str, Any], evictions: int) -> Iterato
         yield ok(
             "CACHE_PREFIXES",
             f"not set, so a cache can push out sessions and other values with TTLs ({evictions:,} evicted so far); "
-            "if the map holds both, see docs/full-map.md#a-cache-beside-sessions",
+            "if the map holds both, see docs/use/sessions-and-cache.md",
         )
 
 

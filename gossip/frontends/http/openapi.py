@@ -1,4 +1,4 @@
-"""The OpenAPI 3.1 document for the client port, which is the machine-readable form of `docs/api.md`.
+"""The OpenAPI 3.1 document for the client port, which is the machine-readable form of `docs/reference/http.md`.
 
 The routes give the paths and the query parameters, and `_OPERATIONS` has the rest for each. Users generate clients from
 the document, so it keeps to features that code generators understand:
@@ -119,7 +119,7 @@ def document(routes: Iterable[tuple[str, str, Iterable[Parameter]]]) -> Spec:
             "title": "Gossipcar",
             "version": __version__,
             "summary": "An in-memory key-value map that the pods of a Deployment share.",
-            "description": "`docs/api.md` explains this API. A `Warning` header names each parameter that is ignored.",
+            "description": "`docs/reference/http.md` explains this API. A `Warning` header names ignored parameters.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
         "servers": [
@@ -143,7 +143,7 @@ def _plain_get(id: str, summary: str, content_type: str, schema: Spec) -> Callab
 
 def _read_values(query: Query) -> Spec:
     response = _response("the keys that have values", {JSON: _by_key(_ref("Entry"))})
-    return _operation("readValues", "Read values with their metadata", query, {200: response}, 404, 422)
+    return _operation("readValues", "Read values; as JSON, with their metadata", query, {200: response}, 404, 422)
 
 
 def _read_value(query: Query) -> Spec:
@@ -177,7 +177,9 @@ def _delete(query: Query, in_path: bool) -> Spec:
 def _write_many(query: Query) -> Spec:
     done, errors = {200: "the number of keys written"}, (404, 409, *_BODY_ERRORS)
     content = {JSON: _ref("Written")}
-    spec = _write("writeMany", "Write many values, all or none", query, done, *errors, content=content)
+    # A declared 204 would make the result optional in generated clients, which have `renewValue` for that form.
+    summary = "Write many values, all or none; with `renew`, renew one and return 204"
+    spec = _write("writeMany", summary, query, done, *errors, content=content)
     return {**spec, "requestBody": {"content": {JSON: {"schema": {**_by_key(_ref("Item")), "minProperties": 1}}}}}
 
 

@@ -1,7 +1,8 @@
 """The one place that decides whether a failed request shows that a peer is silent.
 
-Atomic commands go on without a peer as soon as a failure is recorded for it. The rule in `docs/guarantees.md` promises
-one server while all pods answer within a second. So no shorter timeout counts against a healthy peer, for any request.
+Atomic commands go on without a peer as soon as a failure is recorded for it. `docs/reference/guarantees.md`
+promises one server while all pods answer within a second. So no shorter timeout counts against a healthy peer,
+for any request.
 """
 
 from gossip.clock import MonotonicSeconds

@@ -3,7 +3,7 @@
 A message reaches N peers with N messages, in about log N hops. Peers are ordered by a hash of their address (their
 position on the "hash ring"). The sender splits that order into ranges (branches) and sends to the first peer of each,
 which does the same with the rest of its range. A random number in each message (the salt) changes the order, so that
-each message takes other routes. See "Push" in `docs/protocol.md`.
+each message takes other routes. See "Push" in `docs/internals/protocol.md`.
 
 Invariants:
 

@@ -1,4 +1,6 @@
-"""The wire format: encodes, decodes and compresses messages. `docs/protocol.md` specifies it and must change with it.
+"""The wire format: encodes, decodes and compresses messages.
+
+`docs/internals/protocol.md` specifies it and must change with it.
 
 Invariants:
 

@@ -1,6 +1,6 @@
 """Deltas: describe a value by the ranges that it shares with an earlier value, its *base*, and the bytes between them.
 
-The functions work on any bytes, and have no state. `docs/protocol.md` specifies the encoding.
+The functions work on any bytes, and have no state. `docs/internals/protocol.md` specifies the encoding.
 
 Invariants:
 

@@ -1,6 +1,6 @@
 """The values of the peer protocol: messages, the result of a sync, and the faults that end a sync.
 
-`docs/protocol.md` specifies the messages, and `gossip.sync.wire.codec` encodes them.
+`docs/internals/protocol.md` specifies the messages, and `gossip.sync.wire.codec` encodes them.
 
 Invariant: all times in messages are wall-clock microseconds since the Unix epoch.
 """
@@ -192,7 +192,9 @@ class TlsFailed(PeerFault):
 class TlsRequired(TlsFailed):
     """The peer speaks TLS, and this node doesn't."""
 
-    refusal = "it requires TLS; set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, or see docs/tls.md#move-to-tls"
+    refusal = (
+        "it requires TLS; set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, or see docs/operate/security.md#move-to-tls"
+    )
 
 
 class CertificateExpired(TlsFailed):

@@ -1,4 +1,4 @@
-"""Runs small web applications with the Redis settings of `docs/frameworks.md`, each beside a node."""
+"""Runs small web applications with the Redis settings of `docs/use/frameworks.md`, each beside a node."""
 
 import sys
 from collections.abc import Iterator

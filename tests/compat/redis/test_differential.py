@@ -3,7 +3,7 @@
 `DIFFERENTIAL_SEED` is the first seed (default 0), and `DIFFERENTIAL_SCALE` multiplies the number of sequences and races
 (default 1; with 0, one seed runs). `conftest.py` shows how to test another checkout, or the test itself.
 
-The known differences from Redis, which `docs/redis.md` lists too:
+The known differences from Redis, which `docs/reference/redis.md` lists too:
 
 1. A value over 1 MiB gets one error, and changes nothing (`comparison._for_redis`). TTLs are capped at 31 years.
 2. `INCRBYFLOAT` and `HINCRBYFLOAT` add exact decimal numbers, and the scans of collections return everything at once.

@@ -1,4 +1,4 @@
-"""Applications in two pods, with the settings in `docs/frameworks.md` and no code for Gossipcar."""
+"""Applications in two pods, with the settings in `docs/use/frameworks.md` and no code for Gossipcar."""
 
 import asyncio
 import select

@@ -1,4 +1,4 @@
-"""The steps of `docs/moving-from-redis.md` move a Django application from Redis to three nodes, and back."""
+"""The steps of `docs/use/moving-from-redis.md` move a Django application from Redis to three nodes, and back."""
 
 import re
 import shlex
@@ -16,10 +16,10 @@ from tests.support.cluster import cluster
 from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
 
-PAGE = (DOCS / "moving-from-redis.md").read_text()
+PAGE = (DOCS / "use/moving-from-redis.md").read_text().partition("## Reference of the import")[0]
 CHECK, COPY, STRAGGLERS = re.findall(r"gossipcar\.py (import .*)", PAGE)
 (FLUSH,) = re.findall(r"redis-cli -p 16379 (.*)", PAGE)
-REPORT, IMPORT = examples_of("moving-from-redis", "redis-import")
+REPORT, IMPORT = examples_of("use/moving-from-redis")
 (GOING_BACK,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
 
 

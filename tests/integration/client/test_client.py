@@ -35,7 +35,7 @@ def test_examples_in_docstrings(example: doctest.DocTest, node: RunningNode, cli
 
 
 def test_examples_in_the_docs(monkeypatch: pytest.MonkeyPatch) -> None:
-    page = "docs/client.md"
+    page = "docs/reference/python.md"
     text = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL))
     example = doctest.DocTestParser().get_doctest(text, {}, page, page, 0)
     assert len(example.examples) > 3
@@ -46,7 +46,7 @@ def test_examples_in_the_docs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_each_method_has_an_example() -> None:
     methods = {name for name in vars(Client) if not name.startswith("_")} - {"close"}
-    in_the_docs = set(re.findall(r"client\.(\w+)\(", (ROOT / "docs" / "client.md").read_text()))
+    in_the_docs = set(re.findall(r"client\.(\w+)\(", (ROOT / "docs" / "reference/python.md").read_text()))
     assert methods <= in_the_docs | {example.name.partition(".")[2] for example in EXAMPLES}
 
 

@@ -1,4 +1,4 @@
-"""The metrics of a node, compared with `docs/metrics.md`."""
+"""The metrics of a node, compared with `docs/operate/monitoring.md#metrics`."""
 
 import subprocess
 

@@ -15,9 +15,9 @@ from tests.support.nodes import ROOT
 
 DOCS = ROOT / "docs"
 README = ROOT / "README.md"
-TUTORIAL = DOCS / "tutorial.md"
+TUTORIAL = DOCS / "start/tutorial.md"
 RUNBOOK = DOCS / "runbook.md"
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.glob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 
 _PARSER = MarkdownIt("commonmark").enable("table")
 _CONSOLE = re.compile(r"```console\n(.*?)```", re.DOTALL)
@@ -35,16 +35,21 @@ def links(text: str) -> list[str]:
     return [str(target) for target in targets if target]
 
 
-@cache
 def anchors(text: str) -> set[str]:
     """Return the anchors of a page's headings, as GitHub names them."""
-    found: set[str] = set()
+    return {*_headings(text)}
+
+
+@cache
+def _headings(text: str) -> dict[str, tuple[int, int]]:
+    """Return the level and the line index of each heading, by its anchor."""
+    found = {}
     count: Counter[str] = Counter()
     for before, token in _inline_tokens(text):
-        if before.type == "heading_open":
+        if before.type == "heading_open" and before.map:
             heading = "".join(child.content for child in token.children or [])
             name = re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
-            found.add(f"{name}-{count[name]}" if count[name] else name)
+            found[f"{name}-{count[name]}" if count[name] else name] = len(before.markup), before.map[0]
             count[name] += 1
     return found
 
@@ -84,19 +89,29 @@ class Example(NamedTuple):
 
 def examples(page: Path = README) -> list[Example]:
     """Return the console examples of a page, in order."""
+    return _examples_in(page.read_text())
+
+
+def _examples_in(text: str) -> list[Example]:
     found = []
-    for block in _CONSOLE.findall(page.read_text()):
+    for block in _CONSOLE.findall(text):
         for example in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]:
             command, _, output = example.partition("\n")
             found.append(Example(command, output, bool(re.search(r"\b(kubectl|helm) ", block))))
     return found
 
 
-def pages(*names: str) -> list[Path]:
-    """Return the pages of the manual with these names."""
-    return [DOCS / f"{name}.md" for name in names]
+def text_of(name: str) -> str:
+    """Return a page of the manual, such as `use/flags`, or a section with its subsections: `use/flags#with-helm`."""
+    page, _, anchor = name.partition("#")
+    text = (DOCS / f"{page}.md").read_text()
+    if not anchor:
+        return text
+    level, start = _headings(text)[anchor]
+    end = next((line for depth, line in _headings(text).values() if line > start and depth <= level), None)
+    return "".join(text.splitlines(keepends=True)[start:end])
 
 
 def examples_of(*names: str) -> list[Example]:
-    """Return the console examples of several pages of the manual, in order."""
-    return [example for page in pages(*names) for example in examples(page)]
+    """Return the console examples of several pages or sections of the manual, in order."""
+    return [example for name in names for example in _examples_in(text_of(name))]

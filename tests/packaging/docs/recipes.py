@@ -1,4 +1,4 @@
-"""The programs of `docs/recipes.md`, and an application that runs one of them."""
+"""The programs of `docs/use/recipes.md` and `docs/use/flags.md`, and an application that runs one of them."""
 
 import json
 import os
@@ -10,12 +10,13 @@ from pathlib import Path
 
 from websockets.sync.client import ClientConnection, connect
 
-from tests.packaging.docs.markdown import DOCS
+from tests.packaging.docs.markdown import text_of
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program
 
-INTRODUCTION, *RECIPES = (DOCS / "recipes.md").read_text().split("\n## ")
+INTRODUCTION, *RECIPES = text_of("use/recipes").split("\n## ")
+RECIPES += [section for section in text_of("use/flags").split("\n## ")[1:] if not section.startswith("Initial values")]
 CALLS = {
     "python": """
 import json, sys

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.nodes import ROOT
 
-PAGE = (ROOT / "docs" / "architecture.md").read_text()
+PAGE = (ROOT / "docs" / "internals/architecture.md").read_text()
 MODULES = sorted({name for name in re.findall(r"`([a-z_/]+\.py)`", PAGE) if not name.startswith("tests/")})
 NAMES = sorted(set(re.findall(r"`(\w+\.\w+|[A-Z]\w+[a-z]|[a-z]+_[a-z_]+)`", PAGE)))
 

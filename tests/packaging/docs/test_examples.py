@@ -7,23 +7,25 @@ import subprocess
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.packaging.docs.markdown import PAGES, README, TUTORIAL, Example, examples, examples_of, pages
+from tests.packaging.docs.markdown import PAGES, README, TUTORIAL, Example, examples, examples_of
 from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
 
 WITH_THE_TUTORIALS_NODES = (
-    *("api", "api-updates", "api-events", "routes", "export-format", "api-reports", "monitoring"),
-    *("redis", "guarantees", "replication", "sizing"),
+    *("reference/http", "reference/commands#export-format", "operate/monitoring"),
+    *("reference/redis#connect", "reference/redis#sorted-sets", "reference/guarantees", "operate/sizing#choose-a-size"),
 )
 WITH_A_NODE_OF_THEIR_OWN = (
-    *("backup", "client-access", "commands", "configuration", "full-map"),
-    *("memcached", "recipes", "redis-scripts", "secrets", "tls"),
+    *("use/flags", "use/recipes", "use/sessions-and-cache", "operate/keep-the-map", "operate/sizing#a-full-map"),
+    *("operate/security#peer-secrets", "operate/security#tls-between-pods", "operate/security#client-access"),
+    *("reference/commands#commands", "reference/settings", "reference/memcached", "reference/redis#lua-scripts"),
 )
 
 
@@ -157,12 +159,17 @@ def test_page_that_starts_its_own_node(machine: Machine, page: str) -> None:
 
 
 def test_every_command_is_tested() -> None:
-    def pages_with(is_for_kubernetes: bool) -> set[Path]:
-        return {page for page in PAGES for example in examples(page) if example.is_for_kubernetes is is_for_kubernetes}
+    def count(found: list[Example], is_for_kubernetes: bool) -> Counter[Example]:
+        return Counter(example for example in found if example.is_for_kubernetes is is_for_kubernetes)
 
-    here = {README, TUTORIAL, *pages(*WITH_THE_TUTORIALS_NODES, *WITH_A_NODE_OF_THEIR_OWN)}
-    elsewhere = {*pages("testing", "moving-from-redis", "redis-import")}  # .ci/run, and test_moving.py
-    assert pages_with(is_for_kubernetes=False) == here | elsewhere
-    in_test_kubectl = ("runbook", "full-map", "maintenance", "secrets", "backup", "upgrading", "security", "tls")
-    assert pages_with(is_for_kubernetes=True) == {*pages(*in_test_kubectl, "configuration", "kustomize", "helm")}
-    assert {page for page in here for example in examples(page) if ".venv/" in example.command} == {README}
+    shown = [example for page in PAGES for example in examples(page)]
+    here = examples(TUTORIAL) + examples_of(*WITH_THE_TUTORIALS_NODES, *WITH_A_NODE_OF_THEIR_OWN)
+    elsewhere = examples_of("internals/development", "use/moving-from-redis")  # .ci/run, and test_moving.py
+    assert count(shown, False) == count(examples(README) + here + elsewhere, False)
+    in_test_kubectl = examples_of(
+        *("runbook", "use/flags", "install/kustomize", "install/helm", "operate/sizing", "operate/upgrading"),
+        *("operate/keep-the-map#drains-and-restarts", "operate/keep-the-map#backup"),
+        *("operate/security#lock-it-down", "operate/security#peer-secrets", "operate/security#tls-between-pods"),
+    )
+    assert count(shown, True) == count(in_test_kubectl, True)
+    assert [example for example in here if ".venv/" in example.command] == []

@@ -1,4 +1,4 @@
-"""Each cell of the first table in docs/replication.md holds on three nodes with default settings.
+"""Each cell of the first table in docs/reference/guarantees.md#acks holds on three nodes with default settings.
 
 A test is a column of the table, and its parameters are the rows. The nodes run in network namespaces. Each fault lasts
 for seconds, so a fixture injects it once, makes the writes of all rows, and repairs it.
@@ -57,7 +57,7 @@ def write(node: HostNode, key: str, wait: str, timeout: float = PATIENT, value: 
 
 
 def test_every_row_and_column_of_the_table_is_tested() -> None:
-    section = (DOCS / "replication.md").read_text()
+    section = (DOCS / "reference/guarantees.md").read_text()
     table = re.search(r"^\| wait \|.*?\n\n", section, re.DOTALL | re.MULTILINE)
     assert table
     header, _, *rows = ([cell.strip() for cell in line.split("|")[1:-1]] for line in table[0].strip().splitlines())

@@ -189,7 +189,9 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 def test_runbook(cluster: Cluster) -> None:
-    first_look, *page = in_kubernetes("runbook", "full-map", "maintenance", "secrets")
+    first_look, *page = in_kubernetes(
+        "runbook", "operate/sizing", "operate/keep-the-map#drains-and-restarts", "operate/security#peer-secrets"
+    )
     page = [example for example in page if example not in for_a_wrong_value()]
     cluster.run(first_look)  # while the nodes are in sync
     node = cluster.nodes[0]
@@ -204,7 +206,7 @@ def test_runbook(cluster: Cluster) -> None:
     assert 'msg="entry withheld"' in reasons
     assert node.get("report/1") is None
     assert cluster.container["resources"]["limits"]["memory"] == "448Mi", "the next apply would undo a command's change"
-    larger = yaml.safe_load((DOCS / "sizing.md").read_text().split("```yaml")[1].split("```")[0])
+    larger = yaml.safe_load((DOCS / "operate/sizing.md").read_text().split("```yaml")[1].split("```")[0])
     assert larger["resources"]["limits"] == {"memory": "832Mi"}
     assert larger["env"] == [{"name": "MAX_STORE_BYTES", "value": "128Mi"}]
     assert ("Pod", "POD") not in cluster.api.objects
@@ -216,7 +218,7 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
         urls = [f"{node.url}/ofrep/v1/evaluate/flags/beta" for node in nodes]
         return [requests.post(url, json={}, timeout=10).json().get("value") for url in urls]
 
-    ship, change = in_kubernetes("configuration")
+    change, ship = in_kubernetes("use/flags")
     ask, search_logs, repair = for_a_wrong_value()
     nodes = cluster.nodes
     wait_until(lambda: all(node.is_ready() for node in nodes) and are_in_sync(nodes))
@@ -227,7 +229,7 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
     assert beta_at(gossipcar, *nodes) == [True, None, None, None]
 
     # Ship it.
-    flags = (DOCS / "configuration.md").read_text().split("```json")[1].split("```")[0]
+    flags = (DOCS / "use/flags.md").read_text().split("```json")[1].split("```")[0]
     (cluster.folder / "flags.json").write_text(flags)
     cluster.run(ship)
     assert beta_at(*nodes) == [True] * 3
@@ -255,7 +257,7 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
 
 
 def test_upgrade_and_rollback(cluster: Cluster) -> None:
-    page = examples_of("upgrading")
+    page = examples_of("operate/upgrading")
     (upgrade,) = [at for at, example in enumerate(page) if "set image" in example.command]
     (undo,) = [at for at, example in enumerate(page) if "rollout undo" in example.command]
     for example in page[upgrade:undo]:
@@ -269,7 +271,7 @@ def test_upgrade_and_rollback(cluster: Cluster) -> None:
 
 def test_copy_a_map(cluster: Cluster) -> None:
     assert cluster.nodes[0].put("session", b"ann") == 201
-    for example in in_kubernetes("backup"):
+    for example in in_kubernetes("operate/keep-the-map#backup"):
         if "gossipcar.py import" in example.command:
             with Client(cluster.nodes[0].url, timeout=10) as client:
                 assert client.delete("session", wait="all", wait_timeout=10)
@@ -281,7 +283,8 @@ def test_copy_a_map(cluster: Cluster) -> None:
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
     render_example(cluster.folder, with_components("sidecar", "secret"))
-    commands = [example for example in examples_of("security", "tls") if not example.runs_nodes]
+    shown = examples_of("operate/security#lock-it-down", "operate/security#tls-between-pods")
+    commands = [example for example in shown if not example.runs_nodes]
     printed = {example.command: cluster.run(example) for example in commands}
     assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
     assert cluster.api.objects["Secret", "gossipcar-peers-tls"]["data"].keys() == {"tls.crt", "tls.key", "ca.crt"}
@@ -299,7 +302,7 @@ def test_security(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize(("page", "write_files"), [("kustomize", render_example), ("helm", write_chart)])
 def test_files_of_the_page_render_as_it_shows(page, write_files, tmp_path: Path) -> None:
-    (example,) = examples_of(page)
+    (example,) = examples_of(f"install/{page}")
     program(example.program)
     write_files(tmp_path)
     printed = subprocess.check_output(["bash", "-c", example.command], cwd=tmp_path, text=True)

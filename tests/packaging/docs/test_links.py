@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.docs.markdown import DOCS, PAGES, README, anchors, links
+from tests.packaging.docs.markdown import DOCS, PAGES, README, anchors, links, text_of
 from tests.support.nodes import ROOT
 from tests.support.releases import RELEASES
 
@@ -30,18 +30,28 @@ def test_links_and_named_files_exist(page: Path) -> None:
     assert [name for name in names if not (ROOT / name).exists()] == []
 
 
-def test_pages_that_alerts_and_messages_name_exist() -> None:
-    files = [*ROOT.glob("gossip/**/*.py"), *ROOT.glob("deploy/**/*.yaml"), ROOT / "k8s-deploy.yaml"]
-    named = {link for file in files for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", file.read_text())}
-    assert "docs/runbook.md#gossipcarmapemptied" in named
+def test_pages_that_messages_manifests_and_comments_name_exist() -> None:
+    command = ["git", "grep", "-IohE", r"docs/[[:alnum:]_/-]+\.md(#[[:alnum:]_-]+)?"]
+    named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
+    assert {"docs/runbook.md#gossipcarmapemptied", "docs/operate/sizing.md#cpu"} <= named
     assert [link for link in sorted(named) if not exists(link, README)] == []
+
+
+def moved(link: str) -> str:
+    """Return the place to which the index sends the reader of an older release's link."""
+    places = {page.name: page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
+    for row in re.findall(r"^\| `.*", text_of("README#paths-in-older-releases"), re.MULTILINE):
+        *old_names, page = re.findall("`(.*?)`", row)
+        places |= dict.fromkeys(old_names, page)
+    name, _, anchor = link.removeprefix("docs/").partition("#")
+    return f"docs/{places.get(name, name)}#{anchor}"
 
 
 def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None:
-    command = ["git", "grep", "-ohE", r"docs/[a-z-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
+    command = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
     named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
     assert "docs/runbook.md#what-the-doctor-finds" in named
-    assert [link for link in sorted(named) if not exists(link, README)] == []
+    assert [link for link in sorted(named) if not exists(moved(link), README)] == []
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:
@@ -55,7 +65,8 @@ def test_every_page_can_be_reached_from_the_readme() -> None:
 
 
 def test_index_lists_every_page_of_the_manual() -> None:
-    assert {page.name for page in DOCS.glob("*.md")} - {*links((DOCS / "README.md").read_text())} == {"README.md"}
+    pages = {page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
+    assert pages - {*links((DOCS / "README.md").read_text())} == {"README.md"}
 
 
 def test_broken_links_are_found(tmp_path: Path) -> None:

@@ -16,6 +16,6 @@ def test_picture_is_up_to_date(name: str) -> None:
 
 
 def test_every_picture_is_on_a_page() -> None:
-    pages = "".join(page.read_text() for page in DOCS.glob("*.md"))
+    pages = "".join(page.read_text() for page in DOCS.rglob("*.md"))
     assert {path.name for path in (DOCS / "pictures").iterdir()} == {f"{name}.svg" for name in PICTURES}
-    assert [name for name in PICTURES if f"(pictures/{name}.svg)" not in pages] == []
+    assert [name for name in PICTURES if f"(../pictures/{name}.svg)" not in pages] == []

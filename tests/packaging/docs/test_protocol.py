@@ -1,4 +1,4 @@
-"""The examples in `docs/protocol.md` are what a node computes and sends."""
+"""The examples in `docs/internals/protocol.md` are what a node computes and sends."""
 
 import re
 
@@ -15,7 +15,7 @@ from gossip.sync.wire.messages import Message
 from tests.packaging.docs.markdown import DOCS
 from tests.support.fakes import WholeExchanges, make_anti_entropy
 
-PAGE = (DOCS / "protocol.md").read_text()
+PAGE = (DOCS / "internals/protocol.md").read_text()
 TIME = 1_700_000_000_000_000
 ENTRY = Entry(TIME, 0x0123456789ABCDEF, b"hello")
 

@@ -14,7 +14,7 @@ from tests.support.cluster import cluster
 from tests.unit.cli.redis_import.facts import about, server
 from tests.unit.frontends.http.api import Api
 
-CLIENT, REPORTS = DOCS / "client.md", DOCS / "api-reports.md"
+CLIENT, REPORTS = DOCS / "reference/python.md", DOCS / "reference/http.md"
 
 
 def tables(page, heading):
@@ -38,7 +38,7 @@ def test_generated_tables_are_up_to_date() -> None:
 
 
 def test_each_status_is_explained() -> None:
-    explained = re.findall(r"\d+", " ".join(row[0] for row in tables(DOCS / "routes.md", "Status codes")[0]))
+    explained = re.findall(r"\d+", " ".join(row[0] for row in tables(DOCS / "reference/http.md", "Status codes")[0]))
     assert {*Api().get_json("/openapi.json")["components"]["responses"]} <= {*explained}
 
 
@@ -78,12 +78,12 @@ def test_client_results_and_errors() -> None:
 
 
 def test_memcached_commands() -> None:
-    (table,) = tables(DOCS / "memcached.md", "memcached commands")
+    (table,) = tables(DOCS / "reference/memcached.md", "memcached commands")
     assert sorted(first_column(table)) == sorted(name.decode() for name in MEMCACHED_COMMANDS)
 
 
 def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
-    (_, _, *requests_by_size), (_, _, *limits_by_size) = tables(DOCS / "sizing.md", "Requests and limits")[0]
+    (_, _, *requests_by_size), (_, _, *limits_by_size) = tables(DOCS / "operate/sizing.md", "Requests and limits")[0]
     columns = zip((64, 128, 256), requests_by_size, limits_by_size, strict=True)
     for mebibytes, request, limit in columns:
         (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
@@ -91,10 +91,10 @@ def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
 
 
 def test_check_of_a_redis_advises_the_cpu_of_the_published_figures() -> None:
-    three_pods = tables(DOCS / "sizing.md", "CPU")[0][0]
+    three_pods = tables(DOCS / "operate/sizing.md", "CPU")[0][0]
     assert three_pods[:2] == ["3", "`all` (default)"]
     published = {rate: 10 * float(percent) for rate, percent in zip((10, 100, 500), three_pods[3:], strict=True)}
-    headline = tables(DOCS / "performance.md", "Three nodes")[0]
+    headline = tables(DOCS / "operate/performance.md", "Three nodes")[0]
     (setex,) = [row for row in headline if row[:2] == ["`SETEX`, waits for all pods", "Gossipcar"]]
     throughput, microseconds = (int(re.sub(r"\D", "", cell)) for cell in setex[-2:])
     published[throughput] = throughput * microseconds / 1000 / 3

@@ -1,4 +1,4 @@
-"""One Docker engine for all tests, with the image built as `docs/tutorial.md` says."""
+"""One Docker engine for all tests, with the image built as `docs/start/tutorial.md` says."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""compose.yaml is valid, and its commands in `docs/tutorial.md` run a cluster on a laptop."""
+"""compose.yaml is valid, and its commands in `docs/start/tutorial.md` run a cluster on a laptop."""
 
 import json
 import shutil

@@ -6,15 +6,14 @@ import subprocess
 from pathlib import Path
 
 from tests.packaging.docs.kubernetes_api import merge
-from tests.packaging.docs.markdown import README, pages
+from tests.packaging.docs.markdown import README, text_of
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
 
 HELM = KUSTOMIZE.with_name("helm")
-INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE, POLICIES_PAGE, PLATFORMS_PAGE = (
-    page.read_text() for page in pages("kubernetes", "kustomize", "helm", "network-policies", "platforms")
-)
-TLS_PAGE, MONITORING_PAGE, AUTOSCALING_PAGE = (page.read_text() for page in pages("tls", "monitoring", "autoscaling"))
+INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE = (text_of(f"install/{name}") for name in ("kubernetes", "kustomize", "helm"))
+FLAGS_PAGE = text_of("use/flags")
+_TLS = text_of("operate/security#tls-between-pods")
 
 
 def _blocks(language: str, page: str) -> list[str]:
@@ -27,20 +26,21 @@ def commands(page: str, word: str) -> list[str]:
     return block.splitlines()
 
 
-BLOCK, BLOCK_OBJECTS, BLOCK_SEED = _blocks("yaml", INSTALL_PAGE)
+BLOCK, BLOCK_OBJECTS = _blocks("yaml", text_of("install/kubernetes#install"))
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
 KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
-HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS, HELM_SEED = _blocks("yaml", HELM_PAGE)
-(HELM_FLAGS,) = _blocks("json", HELM_PAGE)
-POLICIES = _blocks("yaml", POLICIES_PAGE)
-(HOST_NETWORK,) = _blocks("yaml", PLATFORMS_PAGE)
-TLS_BLOCK, TLS_VALUES = _blocks("yaml", TLS_PAGE)
+HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
+HELM_SEED, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
+_, HELM_FLAGS = _blocks("json", FLAGS_PAGE)
+POLICIES = _blocks("yaml", text_of("install/kubernetes#network-policies"))
+(HOST_NETWORK,) = _blocks("yaml", text_of("install/kubernetes#platforms"))
+TLS_BLOCK, TLS_VALUES = _blocks("yaml", _TLS)
 _CERTIFICATES, _SECRET, TLS_MOVE = (
-    "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in _blocks("console", TLS_PAGE)
+    "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in _blocks("console", _TLS)
 )
 TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
-(POD_MONITOR,) = _blocks("yaml", MONITORING_PAGE)
-(AUTOSCALER,) = _blocks("yaml", AUTOSCALING_PAGE)
+(POD_MONITOR,) = _blocks("yaml", text_of("operate/monitoring"))
+(AUTOSCALER,) = _blocks("yaml", text_of("operate/keep-the-map"))
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 
 

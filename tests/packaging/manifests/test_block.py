@@ -1,4 +1,4 @@
-"""The block of docs/kubernetes.md is valid in each kind of workload, and names the map as the components do."""
+"""The block of docs/install/kubernetes.md is valid in each kind of workload, and names the map as the components do."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The library chart in `deploy/helm`, used as docs/helm.md shows, renders the same sidecar as Kustomize."""
+"""The library chart in `deploy/helm`, used as docs/install/helm.md shows, renders the same sidecar as Kustomize."""
 
 import pytest
 import yaml

@@ -120,7 +120,7 @@ def test_metrics_annotations_name_the_port_with_metrics(tmp_path: Path) -> None:
 
     metrics = render(KUSTOMIZE / "overlays/metrics")
     assert names(metrics, metrics.ports["peers"])
-    # With TLS they are at the health port. docs/kustomize.md gives the order of the components.
+    # With TLS they are at the health port. docs/install/kustomize.md gives the order of the components.
     overlay, component = (
         os.path.relpath(KUSTOMIZE / name, tmp_path) for name in ("overlays/metrics", "components/tls")
     )

@@ -10,8 +10,8 @@ from tests.packaging.manifests.documented import (
     BLOCK,
     BLOCK_OBJECTS,
     BLOCK_SEED,
+    FLAGS_PAGE,
     HELM_VALUES,
-    INSTALL_PAGE,
     KUSTOMIZATION,
     commands,
     paste_block,
@@ -51,7 +51,7 @@ def test_block_mounts_the_seed_file_where_the_node_reads_it():
     documents[0]["spec"] = merge(documents[0]["spec"], *parse(BLOCK_SEED))
     manifest = Manifest(documents)
     assert manifest.schema_errors(VERSIONS[:1]) == []
-    assert commands(INSTALL_PAGE, "configmap") == ["kubectl create configmap shop-flags --from-file=flags.json"]
+    assert commands(FLAGS_PAGE, "configmap") == ["kubectl create configmap shop-flags --from-file=flags.json"]
     (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": "shop-flags"}]
     (folder,) = [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume]
     assert manifest.environ["SEED_FILE"] == f"{folder}/flags.json"

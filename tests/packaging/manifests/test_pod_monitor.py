@@ -1,4 +1,4 @@
-"""The PodMonitor of docs/monitoring.md scrapes each install once, at the right port, and under the name of its map."""
+"""The PodMonitor of docs/operate/monitoring.md scrapes each install once, at the right port, under its map's name."""
 
 import json
 import subprocess

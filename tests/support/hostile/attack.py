@@ -20,7 +20,7 @@ from tests.support.sockets import statuses
 T = TypeVar("T")
 
 MAX_MIB = 128
-"""Maximum growth of a node's peak memory during an attack, in MiB, besides the stored data (`docs/mechanisms.md`)."""
+"""Maximum growth of a node's peak memory in an attack, in MiB, besides its data (`docs/internals/mechanisms.md`)."""
 
 MAX_READ_SECONDS = 9.0
 """Maximum latency of a normal client's read during an attack, by a `Stopwatch`. It is below the 10 s after which the

@@ -127,7 +127,8 @@ class Cluster:
         self._current[host] = run
         self.runs.append(run)
         environ = {"MY_POD_IP": self._network.address(host), **self._settings, **self._clocks[host].environ}
-        # No folds: a partition can make one lose additions (docs/races.md), and the checker allows no such loss.
+        # No folds: a partition can make one lose additions (docs/internals/mechanisms.md#rare-races),
+        # and the checker allows no such loss.
         # test_atomic.py has folds in rollouts and kills.
         no_folds = endless("gossip.atomic.folding.MAX_FORMER_SHARDS", "gossip.atomic.folding.TIGHT_FILL")
         run.node = self._network.node(host, environ, python_flags=no_folds)

@@ -51,7 +51,7 @@ class Install:
 
 
 class Block(Install):
-    """The block of docs/kubernetes.md, in a Deployment with Kubernetes' default strategy."""
+    """The block of docs/install/kubernetes.md, in a Deployment with Kubernetes' default strategy."""
 
     def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
         """`waits` is WAIT_FOR_SUCCESSOR."""
@@ -69,7 +69,7 @@ class Block(Install):
 
 
 class Chart(Install):
-    """The release `live` of the chart of docs/helm.md."""
+    """The release `live` of the chart of docs/install/helm.md."""
 
     def __init__(self, application: Application, name: str, folder: Path) -> None:
         super().__init__(application, f"live-{name}")

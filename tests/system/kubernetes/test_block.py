@@ -1,4 +1,4 @@
-"""The block of docs/kubernetes.md keeps sessions, and gives each lock one winner, through what clusters do to pods.
+"""The block of docs/install/kubernetes.md keeps sessions, and one winner per lock, through what clusters do to pods.
 
 Each disruption happens `DISRUPTION_ROUNDS` times, five by default.
 """

@@ -66,7 +66,7 @@ def test_pods_share_their_writes_when_the_deployment_is_applied_again(applicatio
 
 @pytest.mark.release
 def test_changed_peer_secret(cluster_script: str) -> None:
-    """`docs/secrets.md` has these steps: nodes sign with the first line, and accept all."""
+    """`docs/operate/security.md#peer-secrets` has these steps: nodes sign with the first line, and accept all."""
 
     def mount_secret(deployment: Document) -> None:
         pod = deployment["spec"]["template"]["spec"]

@@ -1,4 +1,4 @@
-"""The steps of docs/tls.md move a running application to TLS with its map, and without waiting for a successor."""
+"""The steps of docs/operate/security.md#move-to-tls keep a running application's map, and wait for no successor."""
 
 import subprocess
 import time

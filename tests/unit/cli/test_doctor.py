@@ -128,7 +128,7 @@ def test_running_peers_of_older_releases_are_a_warning() -> None:
     peers["peers"][2] |= {"older": True, "leaving": True}
     assert [*map(str, check_releases(peers))] == [
         "warning  releases: older releases run at 1 of 3 peers (shop-1 has 0.5.0): update all pods; until then, see "
-        "docs/upgrading.md#while-older-nodes-run"
+        "docs/operate/upgrading.md#while-older-nodes-run"
     ]
 
 

@@ -179,7 +179,9 @@ def test_line_that_may_be_a_comment_but_counts_is_warned_about(
 def test_carriage_return_that_joins_two_secrets_is_warned_about(content, lines, path, caplog) -> None:
     path.write_bytes(content)
     read_secrets(str(path))
-    message = "a carriage return joins two secrets into one; replace that line as in docs/secrets.md#change-a-secret"
+    message = (
+        "a carriage return joins two secrets into one; replace that line as in docs/operate/security.md#change-a-secret"
+    )
     assert [(record.message, record.line) for record in caplog.records] == [(message, line) for line in lines]
 
 

@@ -30,7 +30,7 @@ SIGNED = (
     b"\0\0\0\0\0\0\0\x07deflate"
     b"\0\0\0\0\0\0\0\x40230d8358dc8e8890b4c58deeb62912ee2f20357ae92a5cc861b98e68fe31acb5"
 )
-"""The bytes that docs/protocol.md describes."""
+"""The bytes that docs/internals/protocol.md describes."""
 
 WRONG = "the signature is from another secret, cluster or message; use the same PEER_SECRET_FILE on all nodes"
 WRONG_RESPONSE = (

@@ -1,5 +1,5 @@
 # Annotations that make some Prometheus installations scrape `/metrics` of each node. A pod has only one set of them, so
-# they replace those of your application. To scrape both, use the PodMonitor in docs/monitoring.md instead.
+# they replace those of your application. To scrape both, use the PodMonitor in docs/operate/monitoring.md instead.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

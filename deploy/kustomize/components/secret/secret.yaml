@@ -8,7 +8,7 @@ spec:
       initContainers:
         - name: gossipcar
           env:
-            # The node reloads it when the Secret changes (docs/security.md).
+            # The node reloads it when the Secret changes (docs/operate/security.md).
             - name: PEER_SECRET_FILE
               value: /etc/gossipcar/secret
           volumeMounts:

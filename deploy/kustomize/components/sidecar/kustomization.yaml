@@ -1,7 +1,7 @@
 # Adds Gossipcar to each Deployment, StatefulSet, DaemonSet, Job and CronJob with the label `gossipcar: sidecar`, and a
 # Service through which the pods find each other. It changes only what is in sidecar.yaml and security-context.
-# Kustomize can't merge into other kinds, such as an Argo Rollout, so they get no sidecar. docs/kustomize.md has the
-# other limits, says where to put the name of your image, and what else your Deployment should have.
+# Kustomize can't merge into other kinds, such as an Argo Rollout, so they get no sidecar. docs/install/kustomize.md
+# has the other limits, says where to put the name of your image, and what else your Deployment should have.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -7,7 +7,7 @@ spec:
   template: &template
     metadata:
       annotations:
-        gossipcar-health-port: "46748" # for the PodMonitor in docs/monitoring.md
+        gossipcar-health-port: "46748" # for the PodMonitor in docs/operate/monitoring.md
     spec:
       volumes:
         - name: gossipcar-tls

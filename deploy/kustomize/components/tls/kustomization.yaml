@@ -1,5 +1,5 @@
 # Mutual TLS between peers, with cert-manager. The CA must sign certificates only for these nodes, because every
-# program with such a certificate can join the cluster (docs/tls.md).
+# program with such a certificate can join the cluster (docs/operate/security.md#tls-between-pods).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

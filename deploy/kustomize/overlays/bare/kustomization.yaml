@@ -1,5 +1,5 @@
 # Gossipcar without an application: one map for the whole cluster, at http://gossipcar.NAMESPACE/map. Every pod can read
-# and write it. To restrict access, add a NetworkPolicy or a CLIENT_TOKEN_FILE (docs/client-access.md).
+# and write it. To restrict access, add a NetworkPolicy or a CLIENT_TOKEN_FILE (docs/operate/security.md#client-access).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

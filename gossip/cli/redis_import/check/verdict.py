@@ -39,8 +39,8 @@ _ADVISED_FILL = 2 / 3
 _SMALL_SHARE = 0.1
 """Up to this fraction of all keys and bytes, the keys without a TTL don't look like a cache."""
 _MILLICORES_BY_RATE = ((0, 3), (10, 10), (100, 55), (500, 190), (4_100, 403))
-"""(writes per second of all pods, CPU of each of three pods), as docs/sizing.md and docs/performance.md have measured
-them. A test compares these figures with both pages."""
+"""(writes per second of all pods, CPU of each of three pods), as docs/operate/sizing.md and docs/operate/performance.md
+have measured them. A test compares these figures with both pages."""
 _MAX_MEASURED_RATE = _MILLICORES_BY_RATE[-1][0]
 _MAX_MILLICORES = 1_000
 """A node uses at most one core."""
@@ -180,7 +180,9 @@ def _check_write_rate(facts: Facts) -> Iterator[Finding]:
     if not writes:
         return
     if not uptime.isdecimal():
-        yield unknown("writes", "the server doesn't tell its uptime: compare their rate with docs/sizing.md#cpu")
+        yield unknown(
+            "writes", "the server doesn't tell its uptime: compare their rate with docs/operate/sizing.md#cpu"
+        )
         return
     rate = writes / max(1, int(uptime))
     average = f"{f'{rate:,.0f}' if rate >= 1 else 'under 1'} per second, on average since Redis started{_ago(uptime)}"
@@ -373,14 +375,14 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
 
 
 def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
-    """Returns the sidecar's memory request and limit, by the rules of docs/sizing.md."""
+    """Returns the sidecar's memory request and limit, by the rules of docs/operate/sizing.md."""
     extra = store_bytes if entry_bytes < 100 else 0
     limit = 6 * store_bytes + extra + 64 * _MIB + _memory_for_values(value_bytes)
     return f"memory request to {format_size(3 * store_bytes + extra)} and limit to {format_size(limit)}"
 
 
 def _memory_for_values(value_bytes: int) -> int:
-    """Returns the bytes that docs/sizing.md adds to the sidecar's memory limit for this MAX_VALUE_BYTES."""
+    """Returns the bytes that docs/operate/sizing.md adds to the sidecar's memory limit for this MAX_VALUE_BYTES."""
     return 128 * _MIB if value_bytes > 8 * _MIB else 0
 
 
