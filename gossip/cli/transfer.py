@@ -48,7 +48,9 @@ def _add_file(command: ArgumentParser, name: str, text: str) -> None:
 
 def _run_export(client: Client, args: Namespace) -> int:
     if "://" in args.file:
-        raise WrongUsage("export writes only files; to copy keys to Redis, see docs/moving-from-redis.md#going-back")
+        raise WrongUsage(
+            "export writes only files; to copy keys to Redis, see docs/use/moving-from-redis.md#going-back"
+        )
     if args.file == STANDARD_STREAM:
         # If the exported lines go to the terminal, a progress line would garble them.
         if not _export(client, args.prefix, write, show_progress=not os.isatty(1)):
@@ -257,7 +259,7 @@ class Import:
             warn(
                 f"the map had {count_keys(self._keys_before)} before, and an import deletes none: after a rehearsal, "
                 "sessions that have ended at the source are still valid. It also replaces newer values, unless you "
-                "give --skip-existing. See docs/moving-from-redis.md#copy-the-keys-and-switch"
+                "give --skip-existing. See docs/use/moving-from-redis.md#copy-the-keys-and-switch"
             )
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"

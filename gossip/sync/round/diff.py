@@ -2,7 +2,7 @@
 
 A message describes a subtree of the Merkle tree by its *child hashes* or, if it is small, by a *key digest*: its keys
 with their timestamps. Child hashes are answered one level deeper, and a digest with entries and *wanted* keys.
-The section "Sync" of `docs/protocol.md` specifies this.
+The section "Sync" of `docs/internals/protocol.md` specifies this.
 
 Invariants:
 
