@@ -1,12 +1,11 @@
 """Gossipcar: a shared, in-memory, volatile key-value map for the pods of a Kubernetes Deployment.
 
-Three files are the core, and the place to start reading:
+Start with "From a PUT to another pod's GET" in `docs/internals/architecture.md`, a walk through ten files. `node.py`
+then shows the layers.
 
-- `net/http/server.py`: the `ThreadingHTTPServer` that serves the map API.
-- `store/table.py`: the lock-guarded dict of entries with timestamps, which `store/store.py` writes.
-- `sync/gossiper.py`: the daemon thread that syncs with a random peer in each round.
-
-`node.py` puts them together. `docs/internals/architecture.md` describes the other packages.
+Of `ThreadingHTTPServer`, only its `socketserver` bases run: they bind, accept, and start worker threads. The event loop
+and the HTTP parser are ours (`net/`). Of `urllib`, the opener runs: it passes each request of a sync to our own handler
+(`sync/wire/transport.py`). Pushes go past it.
 """
 
 __version__ = "0.11.0"

@@ -1,7 +1,6 @@
 """The command line of `gossipcar COMMAND`: parses the arguments, runs the command, and returns its exit status.
 
-To add a command that calls a node, write its two functions in `client_commands.py`, and list it in `COMMANDS` and
-`_DECLARATIONS`.
+To add a command that calls a node, write its two functions in `client_commands.py`, and list it in `COMMANDS`.
 """
 
 import os
@@ -27,26 +26,39 @@ from gossip.cli import (
 from gossip.cli.client_commands import NewParser
 from gossip.cli.source_argument import names_server, quote_unknown, without_passwords
 
+
+def _declare_demo(new_parser: NewParser) -> None:
+    from gossip.cli.demo.run import declare_demo  # slow, so only when it is needed
+
+    declare_demo(new_parser)
+
+
+def _declare_doctor(new_parser: NewParser) -> None:
+    from gossip.cli.doctor.run import declare_doctor
+
+    declare_doctor(new_parser)
+
+
 COMMANDS = {
-    "demo": "Start a cluster on this machine, and watch it sync",
-    "get": "Print the values of keys",
-    "put": "Write a value",
-    "delete": "Delete keys, by name or by prefix",
-    "take": "Print a value, and delete it",
-    "keys": "List the keys",
-    "add": "Add to a counter",
-    "renew": "Set the TTL of a value",
-    "limit": "Count a request under a rate limit",
-    "watch": "Print each change of the map",
-    "publish": "Send a message to all pods",
-    "subscribe": "Print the messages of channels",
-    "export": "Write the map to a file",
-    "import": "Copy keys from an export, seed file or Redis; check a Redis",
-    "peers": "Print the state of the node's peers",
-    "stats": "Print the node's statistics",
-    "doctor": "Find problems with settings, DNS, ports, peers and clocks",
+    "demo": ("Start a cluster on this machine, and watch it sync", _declare_demo),
+    "get": ("Print the values of keys", client_commands.declare_get),
+    "put": ("Write a value", client_commands.declare_put),
+    "delete": ("Delete keys, by name or by prefix", client_commands.declare_delete),
+    "take": ("Print a value, and delete it", client_commands.declare_take),
+    "keys": ("List the keys", client_commands.declare_keys),
+    "add": ("Add to a counter", client_commands.declare_add),
+    "renew": ("Set the TTL of a value", client_commands.declare_renew),
+    "limit": ("Count a request under a rate limit", client_commands.declare_limit),
+    "watch": ("Print each change of the map", client_commands.declare_watch),
+    "publish": ("Send a message to all pods", client_commands.declare_publish),
+    "subscribe": ("Print the messages of channels", client_commands.declare_subscribe),
+    "export": ("Write the map to a file", transfer.declare_export),
+    "import": ("Copy keys from an export, seed file or Redis; check a Redis", transfer.declare_import),
+    "peers": ("Print the state of the node's peers", client_commands.declare_peers),
+    "stats": ("Print the node's statistics", client_commands.declare_stats),
+    "doctor": ("Find problems with settings, DNS, ports, peers and clocks", _declare_doctor),
 }
-"""The summary of each command. `gossipcar --help` lists them on its first screen, of 24 lines."""
+"""Each command's summary, for the first 24 lines of `--help`, and the function that creates its parser."""
 
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
 _IMPORT_ADVICE = {
@@ -143,45 +155,11 @@ def _parser(argv: Sequence[str]) -> _Parser:
 
     def new_parser(name: str, text: str, statuses: str) -> _Parser:
         epilog = f"Exit status: {statuses}."
-        return commands.add_parser(name, help=COMMANDS[name], description=text, epilog=epilog, allow_abbrev=False)
+        return commands.add_parser(name, description=text, epilog=epilog, allow_abbrev=False)
 
-    for name, declare in _DECLARATIONS.items():
+    for name, (summary, declare) in COMMANDS.items():
         if argv[:1] == [name]:
             declare(partial(new_parser, name))
         else:
-            commands.add_parser(name, help=COMMANDS[name])
+            commands.add_parser(name, help=summary)
     return parser
-
-
-def _declare_demo(new_parser: NewParser) -> None:
-    from gossip.cli.demo.run import declare_demo
-
-    declare_demo(new_parser)
-
-
-def _declare_doctor(new_parser: NewParser) -> None:
-    from gossip.cli.doctor.run import declare_doctor
-
-    declare_doctor(new_parser)
-
-
-_DECLARATIONS = {
-    "get": client_commands.declare_get,
-    "put": client_commands.declare_put,
-    "delete": client_commands.declare_delete,
-    "take": client_commands.declare_take,
-    "keys": client_commands.declare_keys,
-    "watch": client_commands.declare_watch,
-    "publish": client_commands.declare_publish,
-    "subscribe": client_commands.declare_subscribe,
-    "add": client_commands.declare_add,
-    "renew": client_commands.declare_renew,
-    "limit": client_commands.declare_limit,
-    "export": transfer.declare_export,
-    "import": transfer.declare_import,
-    "peers": client_commands.declare_peers,
-    "stats": client_commands.declare_stats,
-    "demo": _declare_demo,
-    "doctor": _declare_doctor,
-}
-"""Each creates a command's parser, whose default `execute` runs it. `demo` and `doctor` are slow to import."""

@@ -147,7 +147,7 @@ class _Parser(argparse.ArgumentParser):
         from gossip.cli.main import COMMANDS
 
         usage, _, settings = super().format_help().partition("\n\n")
-        commands = "".join(f"  {name:<11}{summary}\n" for name, summary in COMMANDS.items())
+        commands = "".join(f"  {name:<11}{summary}\n" for name, (summary, _) in COMMANDS.items())
         return f"{_ABOUT}\n{usage}\n\ncommands (each has its own --help):\n{commands}\n{settings}"
 
 

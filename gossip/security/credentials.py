@@ -239,11 +239,7 @@ def load_credentials(settings: Settings) -> Credentials:
     signer = Signer(secrets, settings.cluster_name, permissive=settings.is_permissive) if secrets else None
     certificates = _load_certificates(settings)
     tokens = _load_lines("CLIENT_TOKEN_FILE", settings.client_token_file, read_tokens)
-    return Credentials(signer, certificates, tokens or _no_tokens)
-
-
-def _no_tokens() -> tuple[bytes, ...]:
-    return ()
+    return Credentials(signer, certificates, tokens or (lambda: ()))
 
 
 def _load_lines(

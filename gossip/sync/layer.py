@@ -20,7 +20,6 @@ from gossip.sync.peers.admission import PeerAdmission
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.stranded import StrandedNodes
-from gossip.sync.push.replicator import Step
 from gossip.sync.round.initiator import Initiator
 from gossip.sync.round.loop import GossipLoop
 from gossip.sync.round.protocol import PeerProtocol
@@ -70,13 +69,13 @@ class SyncLayer:
     def _discovery_fails(self) -> bool:
         return any(discovery.failure for discovery in self.discoveries)
 
-    def start(self, step_atomic: Step) -> None:
-        """Starts the threads. The replicator's also drives `step_atomic`, the scheduler of atomic commands."""
+    def start(self) -> None:
+        """Starts the threads."""
         for discovery in self.discoveries:
             discovery.start(is_urgent=lambda: self._is_stopping or self.bootstrap.is_searching())
         self.loop.start()
         self.pauses.start()
-        self.replicator.start(step_atomic)
+        self.replicator.start()
 
     def tick(self) -> None:
         """Does one second's upkeep."""

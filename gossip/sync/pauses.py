@@ -18,7 +18,7 @@ from collections.abc import Callable
 
 from gossip.clock import MICROS
 from gossip.sync.peers.silence import SILENCE_SECONDS
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import Daemon
 
 HEARTBEAT_SECONDS = 0.5 * SILENCE_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
@@ -35,7 +35,7 @@ ack is `SILENCE_SECONDS` late. After a shorter pause, the node has the rest of t
 log = logging.getLogger("gossipcar.gossip")
 
 
-class PauseDetector:
+class PauseDetector(Daemon):
     """Detects pauses of this process from gaps between heartbeats, and reports each pause once. Safe to use from any
     thread."""
 
@@ -52,20 +52,9 @@ class PauseDetector:
         self._due = self._wall_due = -math.inf
         """The earliest time at which the method `check` again stores the clock readings whose gaps reveal a pause: on
         the monotonic clock (seconds) and on the wall clock (microseconds)."""
-        self._stopping = threading.Event()
         self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
         """Ends the heartbeat thread's sleep at a stop. Waiting for `_stopping` would take more CPU."""
-        self._thread = threading.Thread(target=self._run, name="pause-detector", daemon=True)
-
-    def start(self) -> None:
-        """Starts the heartbeat thread."""
-        self._thread.start()
-
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
-        """Ends the heartbeat thread, and waits up to `timeout` seconds for it. No further pauses are reported."""
-        self._stopping.set()
-        self._wake_ups.put(None)
-        join(self._thread, timeout)
+        super().__init__("pause-detector", self._run, lambda: self._wake_ups.put(None))
 
     def check(self) -> None:
         """Records a heartbeat, and calls `on_pause` if the process was paused since the last one. Most calls only read

@@ -50,8 +50,8 @@ class Commits:
         self.forms, self.sizes = [], []
         self.states = []
         """After each commit: whether the keys are reserved, and the last token of each."""
-        self._node, self._answer, self._before_first = node, node.responder.answer, before_first
-        node.responder.answer = self.answer
+        self._node, self._answer, self._before_first = node, node.receiver.answer, before_first
+        node.receiver.answer = self.answer
 
     def answer(self, request, host):
         parts = codec.split(request)
@@ -273,8 +273,8 @@ def churn(seed, earlier_node):
     for node in nodes:
         node.store._table.max_bytes = 7 * len(LARGE)
         node.store.on_change(lambda key, _, new: new and new.value and key[0] and stored.add((key, new.value)))
-        if voter := getattr(node.responder._voter, "rebuild", None):
-            node.responder._voter.rebuild = partial(count, voter)
+        if voter := getattr(node.receiver._voter, "rebuild", None):
+            node.receiver._voter.rebuild = partial(count, voter)
     world.run(3)
     world.duplication = 0.02
     for step in range(500):

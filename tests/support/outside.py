@@ -62,6 +62,9 @@ class FakeNetwork:
     def open_replicator(self, store, bridge, protocol, client):
         return self
 
+    def drive(self, step):
+        self.step_atomic = step
+
     def in_bulk_load(self):
         return False
 

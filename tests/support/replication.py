@@ -46,13 +46,11 @@ class Cluster:
         self.links = defaultdict(deque)
         self.metrics, self.faults = Metrics(), FaultReporter()
         self.peers = Membership(lambda: self.addresses, (), random.Random(1), self.clock, port=1)
-        self._client = PeerClient(self.peers, None, self.faults, self.metrics)
+        self._client = PeerClient(self.peers, None, self.faults, self.metrics, self.clock)
         protocol = make_protocol(self.store, budget=budget)
-        self.group_commit = GroupCommit(self.store.outbox, protocol, self.peers, self, fanout, self.clock)
+        self.group_commit = GroupCommit(self.store.outbox, protocol, self._client, self, fanout)
         broadcaster = Broadcaster(protocol, self.peers, fanout, random.Random(1))
-        self.pusher = Pusher(
-            self.store, self.broker.bridge, broadcaster, self.peers, self, self.group_commit, self.metrics, self.clock
-        )
+        self.pusher = Pusher(self.store, self.broker.bridge, broadcaster, self._client, self, self.group_commit)
         if fanout:
             self.store.outbox.start(lambda: None)
 

@@ -23,10 +23,7 @@ _CODINGS = re.compile(
     rb"\b(gzip|deflate|compress|br|brotli|zstd|zlib|zip|bzip2|xz|lzma|lz4|snappy|dcb|dcz|exi|aes128gcm|aws-chunked)\b",
     re.IGNORECASE,
 )
-"""Matches the Content-Encoding names that transform the body, such as gzip.
-
-Other names are ignored, because some clients put a charset into that header.
-"""
+"""The Content-Encodings that transform a body. Others are ignored, because some clients put a charset there."""
 
 _RANGE_FROM_START = re.compile(rb"bytes[ =](?:0-([0-9]{1,18})|\*)/([0-9]{1,18})", re.IGNORECASE)
 
@@ -36,9 +33,7 @@ class Route(NamedTuple):
 
     method: str
     path: str
-    """The request path. A path that ends with `/` matches all paths below it, except that the root `/` matches only
-    itself.
-    """
+    """A path that ends with `/` matches all paths below it, except that the root `/` matches only itself."""
     endpoint: Callable[[Any, Request], Response]
     """The handler, which returns a response, or raises HttpError. `bind` gives it its first argument."""
     parameters: Sequence[Parameter] = ()
@@ -173,9 +168,7 @@ class Router:
 
 
 def _refuse_body(head: RequestHead) -> Endpoint | None:
-    """Returns a failing endpoint if the body is compressed or partial, and so must not be stored as a value;
-    else None.
-    """
+    """Returns a failing endpoint if the body is compressed or partial, and so must not be stored as a value."""
     if b"content-encoding" in head.headers and _CODINGS.search(head.headers[b"content-encoding"]):
         message = "compressed bodies are not supported, because readers would get them as they are; send the plain data"
         return failing_endpoint(415, message, (("Accept-Encoding", "identity"),))

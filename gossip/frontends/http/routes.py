@@ -4,17 +4,8 @@ To add an endpoint, write its function, add its line here, and describe it in `o
 """
 
 from gossip.config.settings import DEFAULT_PEER_PORT
-from gossip.frontends.http import parameters
-from gossip.frontends.http.flags import (
-    EVENTS_PATH,
-    FLAGS_PATH,
-    context_limit,
-    evaluate_flag,
-    evaluate_flags,
-    watch_flags,
-)
+from gossip.frontends.http import flags, keys, parameters, pubsub, rate_limit, transfer, updates, watch
 from gossip.frontends.http.formats.encoding import json_response
-from gossip.frontends.http.keys import delete_prefix, list_keys
 from gossip.frontends.http.map import (
     delete_keys,
     delete_value,
@@ -25,17 +16,12 @@ from gossip.frontends.http.map import (
     write_value,
 )
 from gossip.frontends.http.parameters import ACKS, KEYS, ONE_KEY, PREFIX, TTL
-from gossip.frontends.http.pubsub import message_limit, publish, subscribe
-from gossip.frontends.http.rate_limit import limit_rate
 from gossip.frontends.http.reports.metrics import prometheus_metrics
 from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.reports.status import alive, peers, ready, stats, status_page
 from gossip.frontends.http.reports.usage import report_usage
 from gossip.frontends.http.router import Route
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.transfer import cursor_limit, export_records, import_records, records_limit
-from gossip.frontends.http.updates import add_to_counter, is_bulk, renew_value, take_value
-from gossip.frontends.http.watch import watch
 from gossip.frontends.http.writes import json_limit, report_refusal, value_limit
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Endpoint, Request
@@ -61,24 +47,24 @@ CLIENT_ROUTES = (
     Route("GET", "/map", read_values, [KEYS]),
     Route("PUT", "/map", write_key, [ONE_KEY, TTL, *ACKS], body=value_limit, has_etags=True),
     Route("DELETE", "/map", delete_keys, [KEYS, *ACKS], is_slow=_is_large_delete, has_etags=True),
-    Route("POST", "/map", write_many, parameters.WRITE_MANY, is_slow=is_bulk, body=json_limit, has_etags=True),
+    Route("POST", "/map", write_many, parameters.WRITE_MANY, is_slow=updates.is_bulk, body=json_limit, has_etags=True),
     Route("GET", "/map/", read_value, has_etags=True),
     Route("PUT", "/map/", write_value, [TTL, *ACKS], body=value_limit, has_etags=True),
     Route("DELETE", "/map/", delete_value, ACKS, has_etags=True),
-    Route("POST", "/add", add_to_counter, parameters.ADD, has_etags=True),
-    Route("POST", "/renew", renew_value, parameters.RENEW, has_etags=True),
-    Route("POST", "/take", take_value, [ONE_KEY, *ACKS], has_etags=True),
-    Route("POST", "/limit", limit_rate, parameters.RATE_LIMIT),
-    Route("GET", "/keys", list_keys, parameters.LIST_KEYS, is_slow=True),
-    Route("DELETE", "/keys", delete_prefix, parameters.DELETE_PREFIX, is_slow=True),
-    Route("POST", "/export", export_records, [PREFIX], is_slow=True, body=cursor_limit),
-    Route("POST", "/import", import_records, parameters.IMPORT, is_slow=True, body=records_limit),
-    Route("GET", "/watch", watch, parameters.WATCH, streams=True),
-    Route("POST", "/publish", publish, [parameters.CHANNEL], body=message_limit),
-    Route("GET", "/subscribe", subscribe, [parameters.CHANNELS, parameters.PATTERNS], streams=True),
-    Route("POST", FLAGS_PATH, evaluate_flags, is_slow=True, body=context_limit),
-    Route("POST", f"{FLAGS_PATH}/", evaluate_flag, body=context_limit),
-    Route("GET", EVENTS_PATH, watch_flags, streams=True),
+    Route("POST", "/add", updates.add_to_counter, parameters.ADD, has_etags=True),
+    Route("POST", "/renew", updates.renew_value, parameters.RENEW, has_etags=True),
+    Route("POST", "/take", updates.take_value, [ONE_KEY, *ACKS], has_etags=True),
+    Route("POST", "/limit", rate_limit.limit_rate, parameters.RATE_LIMIT),
+    Route("GET", "/keys", keys.list_keys, parameters.LIST_KEYS, is_slow=True),
+    Route("DELETE", "/keys", keys.delete_prefix, parameters.DELETE_PREFIX, is_slow=True),
+    Route("POST", "/export", transfer.export_records, [PREFIX], is_slow=True, body=transfer.cursor_limit),
+    Route("POST", "/import", transfer.import_records, parameters.IMPORT, is_slow=True, body=transfer.records_limit),
+    Route("GET", "/watch", watch.watch, parameters.WATCH, streams=True),
+    Route("POST", "/publish", pubsub.publish, [parameters.CHANNEL], body=pubsub.message_limit),
+    Route("GET", "/subscribe", pubsub.subscribe, [parameters.CHANNELS, parameters.PATTERNS], streams=True),
+    Route("POST", flags.FLAGS_PATH, flags.evaluate_flags, is_slow=True, body=flags.context_limit),
+    Route("POST", f"{flags.FLAGS_PATH}/", flags.evaluate_flag, body=flags.context_limit),
+    Route("GET", flags.EVENTS_PATH, flags.watch_flags, streams=True),
     Route("GET", "/stats", stats, is_slow=True),
     Route("GET", "/peers", peers, is_slow=True),
     Route("GET", "/usage", report_usage, is_slow=True),
@@ -109,7 +95,7 @@ def bind_client_route(route: Route, services: ApiServices, status: NodeStatus) -
     """Gives a report the `status`, and any other handler the `services`. Turns refusals into HTTP errors."""
     if route.endpoint in (status_page, stats, peers):
         return route.bind(status)
-    handler, takes_values = route.endpoint, route.body in (value_limit, json_limit, records_limit)
+    handler, takes_values = route.endpoint, route.body in (value_limit, json_limit, transfer.records_limit)
 
     def answer(services: ApiServices, request: Request) -> Response:
         try:

@@ -25,10 +25,7 @@ from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
 from gossip.frontends.http.parameters import FIRST_LINE, PREFIX, SKIP_EXISTING, WAIT
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write, expiry_after
-from gossip.keyspace.attributes import (
-    Item,
-    make_attributes,
-)
+from gossip.keyspace.attributes import Item, make_attributes
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import VOLATILE_LRU, PolicyOf

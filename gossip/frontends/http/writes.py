@@ -14,10 +14,7 @@ from gossip.frontends.http.formats.conditions import condition_failed
 from gossip.frontends.http.formats.url import key_error
 from gossip.frontends.http.parameters import ACK_TIMEOUT, TTL, WAIT
 from gossip.frontends.http.services import ApiServices
-from gossip.keyspace.attributes import (
-    Attributes,
-    make_attributes,
-)
+from gossip.keyspace.attributes import Attributes, make_attributes
 from gossip.keyspace.effect import CONDITIONAL, PLAIN, Effect, Traits
 from gossip.keyspace.executor import Client, NotBootstrapped
 from gossip.keyspace.keys import InvalidKey

@@ -2,7 +2,6 @@
 
 import itertools
 import logging
-import threading
 import time
 from collections.abc import Callable
 
@@ -10,12 +9,12 @@ from gossip.clock import MICROS, MonotonicSeconds
 from gossip.container.allocator import release_free_memory
 from gossip.observability import near_limit
 from gossip.store.store import Store
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import Daemon
 
 log = logging.getLogger("gossipcar.sweeper")
 
 
-class Sweeper:
+class Sweeper(Daemon):
     """A thread that sweeps the store at each whole second, and runs promotion passes in between."""
 
     RELEASE_EVERY = 10
@@ -26,22 +25,7 @@ class Sweeper:
         self._each_second = each_second
         self._store = store
         self._has_evicted = self._has_evicted_tags = False
-        self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="sweep", daemon=True)
-
-    def start(self) -> None:
-        """Starts the sweeper's thread."""
-        self._thread.start()
-
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
-        """Ends the sweeper's thread, and waits up to `timeout` seconds for it."""
-        self._stopping.set()
-        join(self._thread, timeout)
-
-    @property
-    def alive(self) -> bool:
-        """Whether the sweeper's thread is running."""
-        return self._thread.is_alive()
+        super().__init__("sweep", self._run)
 
     def _run(self) -> None:
         sweeps = itertools.count(1)

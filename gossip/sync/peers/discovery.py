@@ -31,7 +31,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from gossip.config.settings import Settings
 from gossip.observability.logs import log_recovery
 from gossip.parsing.address import Address, is_ip
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import Daemon
 
 if TYPE_CHECKING:
     import dns.name
@@ -84,17 +84,16 @@ Query = TypeVar("Query")
 """The key of one lookup: a host name with a port for `HostDiscovery`, a record type for `DnsDiscovery`."""
 
 
-class Discovery(ABC, Generic[Query]):
+class Discovery(Daemon, ABC, Generic[Query]):
     """A source of peer addresses that refreshes itself periodically on its own thread. `find_sources` creates the
     sources."""
 
     def __init__(self, lookups: Iterable[Query]) -> None:
         self._answers: dict[Query, tuple[Address, ...]] = dict.fromkeys(lookups, ())
         """The peer addresses from the last successful answer to each DNS lookup."""
-        self._stopping = False
         self._wake = threading.Event()
         self._refreshed = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="discovery", daemon=True)
+        super().__init__("discovery", self._run, self._wake.set)
         self._logged = ("", "")
         """The outcome (such as failed, truncated or empty) and the looked-up name of the last DNS refresh, so that only
         changes are logged."""
@@ -135,13 +134,7 @@ class Discovery(ABC, Generic[Query]):
         """Starts the thread that looks up peers. While `is_urgent` returns True, the thread refreshes each second,
         whatever the DNS TTL is."""
         self._is_urgent = is_urgent
-        self._thread.start()
-
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
-        """Ends the thread that looks up peers, and waits up to `timeout` seconds for it."""
-        self._stopping = True
-        self._wake.set()
-        join(self._thread, timeout)
+        super().start()
 
     def refresh_now(self, timeout: float) -> None:
         """Triggers a DNS refresh of the peer addresses at once, and blocks until a refresh has finished or `timeout`
@@ -150,13 +143,8 @@ class Discovery(ABC, Generic[Query]):
         self._wake.set()
         self._refreshed.wait(timeout)
 
-    @property
-    def alive(self) -> bool:
-        """Whether the thread that looks up peers is running."""
-        return self._thread.is_alive()
-
     def _run(self) -> None:
-        while not self._stopping:
+        while not self._stopping.is_set():
             try:
                 delay = self.refresh()
             # A bug must fail only this DNS refresh, not end the discovery thread.

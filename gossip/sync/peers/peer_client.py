@@ -144,26 +144,20 @@ class PeerClient:
         else:
             self.peers.succeeded(address, peer.node_id)
 
-    def ping(self, address: Address, ping_message: Message, timeout: float = SILENCE_SECONDS) -> bool:
-        """Pings a peer with a message that carries only this node's metadata. Returns whether the peer answered."""
-        began = self.now()
-        try:
-            self.send(address, ping_message, timeout)
-        except PeerFault as fault:
-            self.failed(address, fault, began)
-            return False
-        return True
-
     def ping_all(
         self, addresses: Collection[Address], ping_message: Message, deadline: float, timeout: float = SILENCE_SECONDS
     ) -> list[Address]:
-        """Pings several peers concurrently, and returns the addresses that answered.
-
-        No ping is started after `deadline` (monotonic seconds).
-        """
+        """Pings peers concurrently, and returns those that answered. Starts no ping after the monotonic `deadline`."""
 
         def ping(address: Address) -> bool:
-            return self.now() < deadline and self.ping(address, ping_message, timeout)
+            if (began := self.now()) >= deadline:
+                return False
+            try:
+                self.send(address, ping_message, timeout)
+            except PeerFault as fault:
+                self.failed(address, fault, began)
+                return False
+            return True
 
         return self._transport.ask_each(addresses, ping)
 

@@ -17,15 +17,14 @@ Invariants:
 import logging
 import math
 import random
-import time
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 
 from gossip.parsing.address import Address
 from gossip.store.outbox import GROUP_KEYS, Outbox
-from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.gathering import Gathering
@@ -61,20 +60,12 @@ class _Group:
 class GroupCommit:
     """Counts the acks of waiting writes. Only the replicator thread uses it, except for `submit`."""
 
-    def __init__(
-        self,
-        outbox: Outbox,
-        protocol: PeerProtocol,
-        peers: Membership,
-        links: Links,
-        fanout: int,
-        now: Callable[[], float] = time.monotonic,
-    ) -> None:
+    def __init__(self, outbox: Outbox, protocol: PeerProtocol, client: PeerClient, links: Links, fanout: int) -> None:
         """In a cluster of at most `fanout` healthy peers, each batch of client writes is sent to all of them, even if
         the clients wait for fewer acks."""
         self._outbox = outbox
         self._protocol = protocol
-        self._peers = peers
+        self._peers = client.peers
         self._links = links
         self._fanout = fanout
         self._submitted: deque[PendingWrite] = deque()
@@ -84,7 +75,7 @@ class GroupCommit:
         self._gathering = Gathering()
         self._is_scheduled = False
         """Whether the replicator thread will come back for the submitted writes by itself."""
-        self._now = now
+        self._now = client.now
         self._retry_at = 0.0
         self._has_warned = False
 

@@ -15,7 +15,6 @@ Invariants:
 
 import math
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -23,13 +22,12 @@ from functools import partial
 from typing import NamedTuple
 
 from gossip.clock import MonotonicSeconds
-from gossip.observability.metrics import Metrics
 from gossip.pacing import Pacer
 from gossip.pubsub.bridge import Bridge
 from gossip.store.outbox import BATCH_KEYS, BULK_KEYS, GROUP_KEYS
 from gossip.store.store import Store
 from gossip.sync.peers.member import Member
-from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.broadcast import Broadcaster, Delivery
 from gossip.sync.push.group_commit import GroupCommit
@@ -129,21 +127,19 @@ class Pusher:
         store: Store,
         bridge: Bridge,
         broadcaster: Broadcaster,
-        peers: Membership,
+        client: PeerClient,
         links: Links,
         group_commit: GroupCommit,
-        metrics: Metrics,
-        now: Callable[[], float] = time.monotonic,
     ) -> None:
         self._store = store
         self._outbox = store.outbox
         self._bridge = bridge
         self._broadcaster = broadcaster
-        self._peers = peers
+        self._peers = client.peers
         self._links = links
         self._group_commit = group_commit
-        self._metrics = metrics
-        self._now = now
+        self._metrics = client.metrics
+        self._now = client.now
         self.is_scheduled = False
         """Whether the replicator thread will look for new writes and pub/sub messages by itself, and needs no
         wake-up."""

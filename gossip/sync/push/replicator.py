@@ -28,7 +28,7 @@ from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message, State
 from gossip.sync.wire.transport import Transport
-from gossip.threads import JOIN_SECONDS, join, seconds_until
+from gossip.threads import Daemon, seconds_until
 
 MAX_LEAVE_MESSAGES = 100
 """Maximum number of peers that a stopping node tells that it is leaving. The others find out when they push to it."""
@@ -46,7 +46,7 @@ Step = Callable[[float], float]
 log = logging.getLogger("gossipcar.push")
 
 
-class Replicator:
+class Replicator(Daemon):
     """Owns the replicator thread. Safe to use from any thread."""
 
     def __init__(
@@ -66,31 +66,27 @@ class Replicator:
         self._client = client
         self._links = links = Links(transport, client)
         self._fanout = fanout
-        self._group_commit = GroupCommit(store.outbox, protocol, client.peers, links, fanout)
+        self._group_commit = GroupCommit(store.outbox, protocol, client, links, fanout)
         broadcaster = Broadcaster(protocol, client.peers, fanout, rng)
-        self._pusher = Pusher(store, bridge, broadcaster, client.peers, links, self._group_commit, client.metrics)
+        self._pusher = Pusher(store, bridge, broadcaster, client, links, self._group_commit)
+        self.in_bulk_load = self._pusher.in_bulk_load
         self.wake = partial(wake_after_turn, links.wake)
         """Makes the replicator thread take its next step soon."""
-        self._drain_is_requested = self._is_stopping = False
+        self._drain_is_requested = False
         self._stepped = threading.Condition()
         """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
-        self._thread = threading.Thread(target=self._run, name="replicator", daemon=True)
+        super().__init__("replicator", self._run, links.wake)
 
-    def start(self, step_atomic: Step) -> None:
-        """Starts the replicator thread, and makes the store queue the keys of new writes for it.
+    def drive(self, step: Step) -> None:
+        """Has the thread call `step`, the scheduler of atomic commands, each time it wakes. Call it before `start`."""
+        self._step_atomic = step
 
-        The thread calls `step_atomic`, the scheduler of atomic commands, each time that it wakes.
-        """
-        self._step_atomic = step_atomic
+    def start(self) -> None:
+        """Starts the replicator thread, and makes the store queue the keys of new writes for it."""
         if self._fanout:
             self._store.outbox.start(self._wake_pusher)
         self._bridge.start(self._wake_pusher)
-        self._thread.start()
-
-    @property
-    def alive(self) -> bool:
-        """Whether the replicator thread runs."""
-        return self._thread.is_alive()
+        super().start()
 
     def replicate(self, write: PendingWrite) -> None:
         """Sends a write to the peers, and finishes it once enough of them have acked. Returns at once."""
@@ -108,10 +104,6 @@ class Replicator:
         """Passes a peer's push on to the next hops of its broadcast tree, if it asks for that. Returns at once."""
         if self._pusher.relay(message):
             self.wake()
-
-    def in_bulk_load(self) -> bool:
-        """Returns whether this node or a peer probably has many more writes to push."""
-        return self._pusher.in_bulk_load()
 
     def drain(self, timeout: float) -> None:
         """Pushes the remaining writes, and then tells the peers that this node is leaving. Blocks up to `timeout` s.
@@ -136,12 +128,6 @@ class Replicator:
         dead = [address for address in peers.known() if peers[address].state is State.DEAD]
         return [*dict.fromkeys(peers.push_targets() + dead)][:MAX_LEAVE_MESSAGES]
 
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
-        """Ends the replicator thread, and waits up to `timeout` seconds for it."""
-        self._is_stopping = True
-        self._links.wake()
-        join(self._thread, timeout)
-
     def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
         """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
         with self._stepped:
@@ -156,7 +142,7 @@ class Replicator:
 
     def _run(self) -> None:
         with taking_turns() as end_turn:
-            while not self._is_stopping:
+            while not self._stopping.is_set():
                 try:
                     end_turn()  # acked clients don't wait for the step, which may encode a bulk load
                     until = self._step()

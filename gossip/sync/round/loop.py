@@ -9,7 +9,6 @@ Invariants:
 """
 
 import random
-import threading
 from collections.abc import Callable
 
 from gossip.clock import MICROS
@@ -19,7 +18,7 @@ from gossip.sync.bootstrap.rounds import BootstrapRounds
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
 from gossip.sync.wire.messages import SyncResult
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import Daemon
 
 JITTER = 0.2
 """Fraction by which each gossip interval is randomly lengthened or shortened, at most."""
@@ -34,7 +33,7 @@ entries of lost pushes."""
 _CLOCK_SET_BACK = "this node's clock was set back, so peers may refuse its latest writes for a minute"
 
 
-class GossipLoop:
+class GossipLoop(Daemon):
     """Runs one round of gossip each interval, on a daemon thread."""
 
     def __init__(
@@ -58,25 +57,10 @@ class GossipLoop:
         self._in_bulk_load = in_bulk_load
         self._interval = interval
         self._rng = rng
-        self._thread = threading.Thread(target=self._run, name="gossip", daemon=True)
+        super().__init__("gossip", self._run, self._cancel_round)
         self._skipped_rounds = 0
         # A node that has not synced for most of a tombstone's lifetime would count as stale.
         self._max_skipped_rounds = min(MAX_SKIPPED_ROUNDS, store.tombstones.min_lifetime / MICROS / 4 / interval)
-
-    @property
-    def alive(self) -> bool:
-        """Whether the gossip thread is running."""
-        return self._thread.is_alive()
-
-    def start(self) -> None:
-        """Starts the gossip thread."""
-        self._thread.start()
-
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
-        """Cancels the running sync, ends the gossip thread, and waits up to `timeout` seconds for the thread."""
-        self._initiator.stop()
-        self._bootstrap.round_is_due.set()
-        join(self._thread, timeout)
 
     def _run(self) -> None:
         while not self._initiator.is_stopping:
@@ -101,6 +85,10 @@ class GossipLoop:
         if not self._bootstrap.is_ready:
             return self._bootstrap_rounds.round()
         return self._initiator.sync(peer, REQUEST_SECONDS) if peer else None
+
+    def _cancel_round(self) -> None:
+        self._initiator.stop()
+        self._bootstrap.round_is_due.set()
 
     def _sleep(self) -> None:
         seconds = self._interval * self._rng.uniform(1 - JITTER, 1 + JITTER)

@@ -30,14 +30,7 @@ from gossip.sync.bootstrap.restraint import may_remove
 from gossip.sync.round.diff import DiffWriter
 from gossip.sync.staleness import StalenessGuard
 from gossip.sync.wire.codec import encode
-from gossip.sync.wire.messages import (
-    EvictionWatermark,
-    GcWatermark,
-    Message,
-    NodeMeta,
-    SyncResult,
-    check_cluster,
-)
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, SyncResult, check_cluster
 
 MAX_REQUESTS = 12
 """Limit on the requests in one comparison. The tree is four levels deep, so a correct peer needs at most five."""

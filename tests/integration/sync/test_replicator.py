@@ -62,7 +62,8 @@ class Writer:
         self.links = self.replicator._links
 
     def __enter__(self):
-        self.replicator.start(self._step)
+        self.replicator.drive(self._step)
+        self.replicator.start()
         return self
 
     def _step(self, _):

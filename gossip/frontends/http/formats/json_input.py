@@ -18,10 +18,7 @@ from gossip.frontends.http.formats.encoding import validate_content_type
 from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
 from gossip.frontends.http.formats.url import validate_key
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
-from gossip.keyspace.attributes import (
-    Item,
-    make_attributes,
-)
+from gossip.keyspace.attributes import Item, make_attributes
 from gossip.net.http.response import HttpError
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.parsing.spelling import fold, most_similar
@@ -69,10 +66,7 @@ Parsing 1 MB may take 30 MB of memory, and because of the GIL two threads would 
 
 
 def parse_items(
-    body: bytes,
-    max_value_bytes: int,
-    expiry_after: Callable[[float | None], int],
-    default_expiry: int = 0,
+    body: bytes, max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int = 0
 ) -> tuple[dict[bytes, Item], list[str]]:
     """Parses the JSON object of a bulk write. Returns the items by key, and a sentence for each ignored field.
 

@@ -25,9 +25,9 @@ class Query(NamedTuple):
     """A parsed query string: the keys that it names, and its other parameters."""
 
     keys: tuple[bytes, ...]
-    """The map keys that the URL names: all values of the query parameter `k`, in order, as UTF-8 bytes."""
+    """All values of `k`, in order."""
     parameters: dict[str, str]
-    """All URL query parameters except `k` (the map keys), decoded, by name. A repeated name has its last value."""
+    """The decoded values by name. A repeated name has its last value."""
 
 
 def parse_query(query: bytes) -> Query:
