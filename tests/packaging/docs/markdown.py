@@ -74,12 +74,12 @@ class Example(NamedTuple):
     @property
     def is_read(self) -> bool:
         """Whether it can be repeated until a write has been replicated."""
-        return not re.search(r"redis-cli | -X | (put|add|delete|import) ", self.command)
+        return not re.search(r"redis-cli | -X | (put|add|delete|import|take|limit|publish) ", self.command)
 
     @property
     def is_watcher(self) -> bool:
         """Whether it keeps running and prints the effects of the commands after it."""
-        return self.command.startswith("curl -N ")
+        return self.command.startswith(("curl -N ", "python3 gossipcar.py watch ", "python3 gossipcar.py subscribe "))
 
     def matches(self, printed: str) -> bool:
         """Compare the output, without the last newline: a page cannot show whether a value ends with one."""

@@ -16,7 +16,7 @@ from tests.support.ports import free_ports
 from tests.support.programs import program
 
 INTRODUCTION, *RECIPES = text_of("use/recipes").split("\n## ")
-RECIPES += [section for section in text_of("use/flags").split("\n## ")[1:] if not section.startswith("Initial values")]
+RECIPES += [section for section in text_of("use/flags").split("\n## ")[1:] if not section.startswith("Flags from git")]
 CALLS = {
     "python": """
 import json, sys

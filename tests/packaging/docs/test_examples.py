@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.cli.main import COMMANDS
 from tests.packaging.docs.markdown import PAGES, README, TUTORIAL, Example, examples, examples_of
 from tests.support.nodes import ROOT
 
@@ -23,7 +24,7 @@ WITH_THE_TUTORIALS_NODES = (
     *("reference/redis#connect", "reference/redis#sorted-sets", "reference/guarantees", "operate/sizing#choose-a-size"),
 )
 WITH_A_NODE_OF_THEIR_OWN = (
-    *("use/flags", "use/recipes", "use/sessions-and-cache", "operate/keep-the-map", "operate/sizing#a-full-map"),
+    *("use/flags", "use/recipes", "use/sessions-and-cache", "operate/sizing#a-full-map"),
     *("operate/security#peer-secrets", "operate/security#tls-between-pods", "operate/security#client-access"),
     *("reference/commands#commands", "reference/settings", "reference/memcached", "reference/redis#lua-scripts"),
 )
@@ -130,11 +131,12 @@ def follow(machine: Machine, page: list[Example]) -> None:
             check(example, machine.start(example).lines(example.output.count("\n")))
         elif example.is_watcher:
             terminal = machine.start(example)
-            watchers.append((example, terminal, terminal.lines(1)))
+            # `subscribe` prints nothing when it connects. Its page waits for the subscription with `stats` instead.
+            watchers.append((example, terminal, terminal.lines(0 if " subscribe " in example.command else 1)))
         elif not is_run_elsewhere(example):
             check(example, machine.run(example))
     for example, terminal, first_line in watchers:
-        check(example, first_line + terminal.lines(example.output.count("\n") - 1))
+        check(example, first_line + terminal.lines(example.output.count("\n") - first_line.count("\n")))
 
 
 @pytest.mark.parametrize("is_root", [False, True], ids=["ordinary user", "root"])
@@ -156,6 +158,11 @@ def test_pages_that_use_the_three_nodes_of_the_tutorial(machine: Machine) -> Non
 @pytest.mark.parametrize("page", WITH_A_NODE_OF_THEIR_OWN)
 def test_page_that_starts_its_own_node(machine: Machine, page: str) -> None:
     follow(machine, examples_of(page))
+
+
+def test_each_command_of_the_command_line_has_an_example() -> None:
+    shown = {example.command.split()[2] for example in examples_of("reference/commands#commands")}
+    assert {*COMMANDS} - shown == set()
 
 
 def test_every_command_is_tested() -> None:

@@ -9,10 +9,13 @@ from tests.packaging.docs.kubernetes_api import merge
 from tests.packaging.manifests.documented import (
     BLOCK,
     BLOCK_OBJECTS,
+    BLOCK_PREFIXES,
     BLOCK_SEED,
     FLAGS_PAGE,
+    HELM_PREFIXES,
     HELM_VALUES,
     KUSTOMIZATION,
+    KUSTOMIZE_PREFIXES,
     commands,
     paste_block,
     render_example,
@@ -44,6 +47,18 @@ def test_node_gets_both_cache_prefixes_once_their_line_is_uncommented(text, rend
     uncommented = re.sub(r"# (?=- {name: CACHE_PREFIXES|CACHE_PREFIXES:|cachePrefixes:)", "", text)
     value = render(uncommented, tmp_path_factory.mktemp("cache"))["CACHE_PREFIXES"]
     assert load_settings({}, {"CACHE_PREFIXES": value}).cache_prefixes == ("cache/", "db1:")
+
+
+@pytest.mark.parametrize("install", ["block", "Kustomize", "Helm"])
+def test_node_gets_the_prefixes_of_the_page_on_sessions(install, tmp_path):
+    text, render = INSTALLS[install]
+    edited = {
+        "block": text.replace(" env:\n", f" env:\n{BLOCK_PREFIXES}"),
+        "Kustomize": text + KUSTOMIZE_PREFIXES,
+        "Helm": text + HELM_PREFIXES,
+    }
+    environ = render(edited[install], tmp_path)
+    assert (environ["CACHE_PREFIXES"], environ["WAIT_FOR_SUCCESSOR"]) == ("db1:,cache/", "on")
 
 
 def test_block_mounts_the_seed_file_where_the_node_reads_it():
