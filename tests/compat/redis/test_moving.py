@@ -16,7 +16,7 @@ from tests.support.cluster import cluster
 from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
 
-PAGE = (DOCS / "use/moving-from-redis.md").read_text().partition("## Reference of the import")[0]
+PAGE = (DOCS / "use/moving-from-redis.md").read_text().partition("## What the import copies")[0]
 CHECK, COPY, STRAGGLERS = re.findall(r"gossipcar\.py (import .*)", PAGE)
 (FLUSH,) = re.findall(r"redis-cli -p 16379 (.*)", PAGE)
 REPORT, IMPORT = examples_of("use/moving-from-redis")
