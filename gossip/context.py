@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from gossip.clock import HybridClock, MonotonicSeconds
 from gossip.config.settings import Settings
@@ -12,8 +12,7 @@ from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 
 
-@dataclass(frozen=True, kw_only=True)
-class Context:
+class Context(NamedTuple):
     """The first argument of each layer, which passes on to a part only what that part needs."""
 
     settings: Settings
@@ -22,9 +21,9 @@ class Context:
     node_id: int
     clock: HybridClock
     now: Callable[[], MonotonicSeconds]
-    """The clock for ages and time limits. A thread that blocks until a deadline uses the system's clock instead."""
+    """The clock of membership, bootstrap and reports. Blocking waits, leases and caches use the system's clock."""
     rng: random.Random
     memory_limit: MemoryLimit
     cpu_limit: CpuLimit
-    metrics: Metrics = field(default_factory=Metrics)
-    faults: FaultReporter = field(default_factory=FaultReporter)
+    metrics: Metrics
+    faults: FaultReporter

@@ -13,7 +13,7 @@ class Daemon:
     """A part with one daemon thread, which runs until `stop`."""
 
     def __init__(self, name: str, run: Callable[[], None], interrupt: Callable[[], object] = lambda: None) -> None:
-        """`run` works until `_stopping` is set. `interrupt` then ends its wait, unless that is for `_stopping`."""
+        """`run` works until `_stopping` is set. If it sleeps on anything else, `interrupt` must wake it."""
         self._stopping = threading.Event()
         self._interrupt = interrupt
         self._thread = threading.Thread(target=run, name=name, daemon=True)

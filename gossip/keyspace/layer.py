@@ -15,7 +15,7 @@ from gossip.sync.layer import SyncLayer
 
 
 class KeyspaceLayer:
-    """The executor with the local replica and atomic commands, and the converter."""
+    """The executor with the local replica and atomic commands, and the conversion and protection of values."""
 
     def __init__(self, context: Context, store: Store, sync: SyncLayer) -> None:
         settings, locks = context.settings, KeyLocks(store.read_mutex)

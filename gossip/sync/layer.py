@@ -58,13 +58,12 @@ class SyncLayer:
 
         self.initiator = initiator = Initiator(store, protocol, client, bootstrap)
         self.new_responder = partial(Responder, protocol, client, bootstrap, replicator)
-        """Takes the responder's other arguments, which come from higher layers."""
+        """Makes the responder from its `voter` and `stats`, which higher layers have."""
         self.bootstrap_rounds = rounds = BootstrapRounds(bootstrap, initiator, peers, network.ask_readiness)
         self.loop = GossipLoop(store, initiator, client, bootstrap, rounds, replicator.in_bulk_load, interval, rng)
         self.catch_up = CatchUp(initiator, peers, bootstrap, rng)
         self.pauses = PauseDetector(self.catch_up.on_pause, now, context.clock.wall)
         self.handover = Handover(store, initiator, peers, interval)
-        self.threads = (replicator, self.pauses, self.loop, *discoveries)
 
     def _discovery_fails(self) -> bool:
         return any(discovery.failure for discovery in self.discoveries)
@@ -85,7 +84,7 @@ class SyncLayer:
         self.broker.tick()
 
     def prepare_stop(self, lookup_seconds: float) -> None:
-        """Looks for the pod that replaces this one. Then holds reads, since peers will stop waiting for this node."""
+        """Looks for the pod that replaces this one. Then holds reads, because this node will miss the next writes."""
         self._is_stopping = True
         lookups_end = time.monotonic() + lookup_seconds
         for discovery in self.discoveries:

@@ -7,6 +7,8 @@ from types import SimpleNamespace
 
 from gossip.config.settings import load_settings
 from gossip.context import Context
+from gossip.observability.logs import FaultReporter
+from gossip.observability.metrics import Metrics
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.wire.messages import MESSAGE_BUDGET, PeerFault
@@ -32,6 +34,8 @@ def fake_context(node_id, clock, now, rng, settings) -> Context:
         rng=rng,
         memory_limit=SimpleNamespace(bytes=None, warning="", check=lambda: None),
         cpu_limit=SimpleNamespace(cores=None, throttled_seconds=None, stats={}, check=lambda: None),
+        metrics=Metrics(),
+        faults=FaultReporter(),
     )
 
 

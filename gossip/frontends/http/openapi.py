@@ -178,7 +178,7 @@ def _delete(query: Query, in_path: bool) -> Spec:
 def _write_many(query: Query) -> Spec:
     done, errors = {200: "the number of keys written"}, (404, 409, *_BODY_ERRORS)
     content = {JSON: _ref("Written")}
-    # A declared 204 would make the result optional in generated clients, which have `renewValue` for that form.
+    # The 204 is not declared, because generated clients would then change the type of this result.
     summary = "Write many values, all or none; with `renew`, renew one and return 204"
     spec = _write("writeMany", summary, query, done, *errors, content=content)
     return {**spec, "requestBody": {"content": {JSON: {"schema": {**_by_key(_ref("Item")), "minProperties": 1}}}}}

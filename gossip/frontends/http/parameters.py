@@ -1,8 +1,7 @@
 """The query parameters of the client port. `routes.py` lists them for each route, for the router and for OpenAPI.
 
 A handler gets a value from its declaration, as in `TTL.read(parameters)`, which raises HttpError 422 if it is invalid.
-Two are read from the raw query: `k` by `parse_query`, which also returns those `parameters`, and `format` by
-`asks_for_json`.
+`parse_query` returns those `parameters`. Repeatable ones, such as `k`, and `format` are read from the raw query.
 """
 
 import re

@@ -50,6 +50,8 @@ class Route(NamedTuple):
     """Whether the handler decompresses request bodies. On other routes, a compressed body gets 415."""
     ignores_query: bool = False
     """Whether unknown parameters pass without a warning, because probes and scrapers add their own."""
+    gets_status: bool = False
+    """Whether a handler of the client port gets the `NodeStatus`, instead of the `ApiServices`."""
 
     def bind(self, parts: object) -> tuple["Route", Endpoint]:
         """Returns the route with an endpoint whose handler gets these `parts` of the node, and no others."""

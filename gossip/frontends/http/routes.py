@@ -43,7 +43,7 @@ def _is_large_delete(head: RequestHead) -> bool:
 
 
 CLIENT_ROUTES = (
-    Route("GET", "/", status_page, is_slow=True),
+    Route("GET", "/", status_page, is_slow=True, gets_status=True),
     Route("GET", "/map", read_values, [KEYS]),
     Route("PUT", "/map", write_key, [ONE_KEY, TTL, *ACKS], body=value_limit, has_etags=True),
     Route("DELETE", "/map", delete_keys, [KEYS, *ACKS], is_slow=_is_large_delete, has_etags=True),
@@ -65,8 +65,8 @@ CLIENT_ROUTES = (
     Route("POST", flags.FLAGS_PATH, flags.evaluate_flags, is_slow=True, body=flags.context_limit),
     Route("POST", f"{flags.FLAGS_PATH}/", flags.evaluate_flag, body=flags.context_limit),
     Route("GET", flags.EVENTS_PATH, flags.watch_flags, streams=True),
-    Route("GET", "/stats", stats, is_slow=True),
-    Route("GET", "/peers", peers, is_slow=True),
+    Route("GET", "/stats", stats, is_slow=True, gets_status=True),
+    Route("GET", "/peers", peers, is_slow=True, gets_status=True),
     Route("GET", "/usage", report_usage, is_slow=True),
     Route("GET", "/openapi.json", openapi_document, is_slow=True),
 )
@@ -93,7 +93,7 @@ def _may_be_large(head: RequestHead) -> bool:
 
 def bind_client_route(route: Route, services: ApiServices, status: NodeStatus) -> tuple[Route, Endpoint]:
     """Gives a report the `status`, and any other handler the `services`. Turns refusals into HTTP errors."""
-    if route.endpoint in (status_page, stats, peers):
+    if route.gets_status:
         return route.bind(status)
     handler, takes_values = route.endpoint, route.body in (value_limit, json_limit, transfer.records_limit)
 

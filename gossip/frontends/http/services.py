@@ -8,7 +8,7 @@ from gossip.frontends.services import Services
 from gossip.net.http.streaming import Streamer
 
 
-@dataclass(frozen=True, kw_only=True)
+@dataclass(kw_only=True)
 class ApiServices(Services):
     """The first argument of each HTTP handler of the map."""
 

@@ -88,7 +88,7 @@ class PeerAdmission:
         now: Callable[[], float],
         fetch: Callable[[Address], str | None],
     ) -> None:
-        """`claim` is this node's `new_claim`, and `fetch` is `fetch_token_hash`."""
+        """`claim` is the header in this node's requests. `fetch` asks the node at an address for its token's hash."""
         own_host, _, token = claim.partition(" ")
         self.token_hash = _hash(token) if claim else ""
         """The hash of the random token in this node's requests. Peers fetch it to verify that this node sent them."""

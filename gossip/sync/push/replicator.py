@@ -6,6 +6,7 @@ work and wake this thread, so a stuck replicator blocks no read and no plain wri
 """
 
 import logging
+import math
 import random
 import threading
 import time
@@ -70,6 +71,7 @@ class Replicator(Daemon):
         broadcaster = Broadcaster(protocol, client.peers, fanout, rng)
         self._pusher = Pusher(store, bridge, broadcaster, client, links, self._group_commit)
         self.in_bulk_load = self._pusher.in_bulk_load
+        self._step_atomic: Step = lambda _: math.inf
         self.wake = partial(wake_after_turn, links.wake)
         """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = False
@@ -78,7 +80,7 @@ class Replicator(Daemon):
         super().__init__("replicator", self._run, links.wake)
 
     def drive(self, step: Step) -> None:
-        """Has the thread call `step`, the scheduler of atomic commands, each time it wakes. Call it before `start`."""
+        """Has the thread call `step`, the scheduler of atomic commands, each time it wakes."""
         self._step_atomic = step
 
     def start(self) -> None:

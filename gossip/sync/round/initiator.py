@@ -26,7 +26,7 @@ whenever the map has grown enough, because copying a large map takes minutes."""
 PING_BUDGET_SECONDS = 1.0
 """Seconds after each round for pinging peers that don't know this node yet. The rest get a ping after later rounds."""
 
-_RECENT_SECONDS = 60.0
+_RECENT_SECONDS = 60.0  # so long after a sync, a node can't be stale
 
 log = logging.getLogger("gossipcar.gossip")
 

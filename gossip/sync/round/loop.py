@@ -63,7 +63,7 @@ class GossipLoop(Daemon):
         self._max_skipped_rounds = min(MAX_SKIPPED_ROUNDS, store.tombstones.min_lifetime / MICROS / 4 / interval)
 
     def _run(self) -> None:
-        while not self._initiator.is_stopping:
+        while not self._stopping.is_set():
             if self._bootstrap.is_ready and self._skipped_rounds < self._max_skipped_rounds and self._is_in_flux():
                 self._skip_round()
                 continue

@@ -86,7 +86,7 @@ class PeerProtocol:
     def _send_recent_writes(self, result: SyncResult) -> Generator[Message, Message, None]:
         """Yields a ping, and pushes of the latest writes. These go first, because a leaving node may run out of time.
 
-        A peer that is copying the map gets only the ping. A copy is fastest while whole subtrees are missing, and the
+        A peer that is copying the map gets no pushes. A copy is fastest while whole subtrees are missing, and the
         recent writes would put a key into most of them.
         """
         recent = deque(dict.fromkeys((*self._store.recent_writes(), *self._store.outbox)))
@@ -117,7 +117,7 @@ class PeerProtocol:
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
-            # An empty reply, the common case, stands in for the empty answer that it would get.
+            # An empty reply, the common case, needs no answer. Reusing it as `message` ends the loop.
             message = reply if reply.is_empty else self._answer(reply, merged, is_stale)
             result.withheld += message.withheld
             truncated = truncated or message.truncated or reply.truncated
@@ -209,7 +209,7 @@ class PeerProtocol:
         return self.staleness.is_stale(sender.sync_window, gc_watermark)
 
     def _merge_watermarks(self, message: Message) -> bool:
-        """Adopts a peer's watermarks. Returns whether this node was stale, and has dropped its old entries."""
+        """Adopts a peer's watermarks. Returns whether this node was stale and dropped entries. Raises OtherCluster."""
         sender = message.sender
         check_cluster(self._cluster, sender.cluster)
         eviction, gc = compat.eviction_watermark_of(sender), compat.gc_watermark_of(sender)

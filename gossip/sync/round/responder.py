@@ -1,7 +1,7 @@
 """The node that answers: decodes a peer's request, has `protocol.py` merge and answer it, and notes who has called.
 
-The request is part of a sync, or a push. A push's metadata is *known* if a recent push had the same bytes besides its
-entries (`codec.Parts`). Only its entries are then decoded.
+The request is part of a sync, or a push. A push's metadata (`codec.Parts`) is *known* if a recent push had the same.
+Only its entries are then decoded.
 """
 
 import math
@@ -154,7 +154,7 @@ class Responder:
         self._metrics.entries_received.add(received)
 
     def _update_membership(self, message: Message, own: NodeMeta, host: str) -> None:
-        """Records that the sender is alive, and whether it is in sync. A difference counts only at an opening."""
+        """Records that the sender is alive, and whether it is in sync. In the middle of a sync, maps may differ."""
         sender = message.sender
         self._peers.heard(sender, host)
         in_sync = not message.relay_to and sender.fingerprint == own.fingerprint  # a push has an earlier fingerprint

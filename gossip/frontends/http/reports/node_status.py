@@ -18,7 +18,7 @@ from gossip.sync.layer import SyncLayer
 
 @dataclass
 class NodeStatus:
-    """The first argument of each report. A report only reads."""
+    """The first argument of each report about the node. A report only reads."""
 
     context: Context
     storage: StoreLayer
