@@ -210,14 +210,14 @@ def test_fold_that_waits_for_a_transaction_until_its_lease_ends_stores_nothing(m
     cluster, waits = Cluster(2), []
     leave_shards(cluster, range(11, 15))
     scheduler = cluster.first.atomic.scheduler
-    node = scheduler._node
+    node = scheduler.node
 
     def isolate(keys):
         """The fold isolates its keys twice: to read them, and to store the total. The second time takes 2 s."""
         waits.append(2 if waits else 0)
         return node.isolate(keys)
 
-    monkeypatch.setattr(scheduler, "_node", replace(node, isolate=isolate, now=lambda: time.monotonic() + sum(waits)))
+    monkeypatch.setattr(scheduler, "node", replace(node, isolate=isolate, now=lambda: time.monotonic() + sum(waits)))
     fold(cluster)
     assert waits[:2] == [0, 2]
     assert shards(cluster) == [4, 4], "the peer would have made increments before the commit arrived"
