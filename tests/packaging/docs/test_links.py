@@ -15,7 +15,7 @@ def exists(link: str, page: Path) -> bool:
     """Return whether the file, and the heading, that a link on the page names exist."""
     path, _, anchor = link.partition("#")
     target = page.parent / path if path else page
-    return target.exists() and (not anchor or anchor in anchors(target.read_text()))
+    return bool(link) and target.exists() and (not anchor or anchor in anchors(target.read_text()))
 
 
 def broken_links(page: Path) -> list[str]:
