@@ -182,7 +182,7 @@ def measure(link: Link, pods: list[Pod], round_trips_ms: list[float], seconds: f
 
 
 def print_table(results: list[Figures]) -> None:
-    """Prints the latencies, from which the README's table is taken."""
+    """Prints the latencies, from which the manual's table is taken."""
     links = [f"round trip {rounded(figures.round_trip)} ms" for figures in results]
     print_table_head(["request"], [heading for link in links for heading in (f"{link}: sidecar", "Redis", "ratio")])
     for request in REQUESTS:
