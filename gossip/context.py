@@ -1,4 +1,4 @@
-"""What a node takes from its process and machine. Tests and the simulator pass in fakes."""
+"""A node's settings, clocks, random generator, container limits and metrics, which all layers share."""
 
 import random
 from collections.abc import Callable, Mapping
@@ -13,7 +13,7 @@ from gossip.observability.metrics import Metrics
 
 
 class Context(NamedTuple):
-    """The first argument of each layer, which passes on to a part only what that part needs."""
+    """The first argument of each layer, which passes on to a part only what that part needs. Tests fake it."""
 
     settings: Settings
     environ: Mapping[str, str]

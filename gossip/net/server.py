@@ -236,16 +236,16 @@ class Server(socketserver.ThreadingTCPServer):
 
     def _accept(self) -> None:
         """Accepts or rejects the next client, or leaves it in the listen backlog."""
-        verdict, to_close = self._capacity.decide(self._connections, self._poller.connections)
+        decision, to_close = self._capacity.decide(self._connections, self._poller.connections)
         for connection in to_close:
             self._close(connection)
-        if verdict is AcceptDecision.WAIT:
+        if decision is AcceptDecision.WAIT:
             self._poller.pause_accepting(_RETRY_SECONDS)
             return
         limit = {"limit": self.limits.connections}
-        if verdict is AcceptDecision.REPLACE:
+        if decision is AcceptDecision.REPLACE:
             log.warning("idle connections are closed, because there are too many", extra=limit)
-        elif verdict is AcceptDecision.REJECT:
+        elif decision is AcceptDecision.REJECT:
             log.warning("connections are rejected, because there are too many", extra=limit)
         try:
             client, address = self.get_request()
@@ -258,10 +258,10 @@ class Server(socketserver.ThreadingTCPServer):
         # Descriptors from `_first_spare` up are kept for the rest of the process. The OS assigns the lowest free
         # number, so getting one of them means that all lower ones are in use.
         if client.fileno() >= self._first_spare:
-            if verdict is not AcceptDecision.REJECT:
+            if decision is not AcceptDecision.REJECT:
                 self._warn_about_files()
             self._reject(connection, max_others=0)
-        elif verdict is AcceptDecision.REJECT:
+        elif decision is AcceptDecision.REJECT:
             self._reject(connection, max_others=max_rejected(self.limits))
         else:
             self._add(connection)

@@ -2,6 +2,7 @@
 
 import logging
 import math
+import math
 from collections.abc import Callable, Collection
 
 from gossip.clock import MonotonicSeconds
@@ -49,10 +50,13 @@ class Initiator:
         self.last_sync: MonotonicSeconds | None = None
         """When the last sync with a peer succeeded; None before the first."""
 
+    def seconds_since_sync(self) -> float:
+        """Returns the time since the last sync with a peer succeeded; infinity before the first."""
+        return math.inf if self.last_sync is None else self._now() - self.last_sync
+
     def is_current(self) -> bool:
         """Returns whether this node serves reads, and has synced so recently that it can't be stale."""
-        is_recent = self.last_sync is not None and self._now() - self.last_sync < _RECENT_SECONDS
-        return is_recent and self._bootstrap.reads.is_open
+        return self.seconds_since_sync() < _RECENT_SECONDS and self._bootstrap.reads.is_open
 
     def stop(self) -> None:
         """Cancels the running syncs and all later ones, except those of the handover."""

@@ -1,4 +1,4 @@
-"""What a node knows about itself. Only reports get it, since it reaches into all layers."""
+"""The node's state for `/stats`, `/peers`, `/metrics` and the health checks: warnings, uptime and threads."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,7 +18,7 @@ from gossip.sync.layer import SyncLayer
 
 @dataclass
 class NodeStatus:
-    """The first argument of each report about the node. A report only reads."""
+    """The first argument of each report. It reaches into all layers, so only reports get it, and they only read."""
 
     context: Context
     storage: StoreLayer
