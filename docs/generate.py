@@ -121,10 +121,9 @@ def refused_commands() -> Table:
     """Returns the unsupported commands by their error."""
     groups: dict[tuple[str, str], list[str]] = defaultdict(list)
     for name, message in UNSUPPORTED.items():
-        groups["`ERR unknown command`" if name in NEWER_THAN_REDIS_7 else "`UNSUPPORTED`", message].append(
-            name.decode()
-        )
-    return [("commands", "error", "message"), *((_as_code(names), *error) for error, names in groups.items())]
+        error = "`ERR unknown command`" if name in NEWER_THAN_REDIS_7 else "`UNSUPPORTED`"
+        groups[error, message.removeprefix("Gossipcar has ")].append(name.decode())
+    return [("commands", "error", "reason"), *((_as_code(names), *refusal) for refusal, names in groups.items())]
 
 
 def tables() -> dict[str, Table]:

@@ -21,7 +21,7 @@ OUTPUT_SECONDS = 30
 
 WITH_THE_TUTORIALS_NODES = (
     *("reference/http", "reference/commands#export-format", "operate/monitoring"),
-    *("reference/redis#connect", "reference/redis#sorted-sets", "reference/guarantees", "operate/sizing#choose-a-size"),
+    *("reference/redis#connect", "reference/guarantees", "operate/sizing#choose-a-size"),
 )
 WITH_A_NODE_OF_THEIR_OWN = (
     *("use/flags", "use/recipes", "use/sessions-and-cache", "operate/sizing#a-full-map"),

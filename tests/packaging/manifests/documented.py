@@ -28,7 +28,7 @@ def commands(page: str, word: str) -> list[str]:
 
 BLOCK, BLOCK_OBJECTS = _blocks("yaml", text_of("install/kubernetes#install"))
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
-KUSTOMIZATION, DEPLOYMENT, PATCHES = _blocks("yaml", KUSTOMIZE_PAGE)
+KUSTOMIZATION, DEPLOYMENT = _blocks("yaml", KUSTOMIZE_PAGE)
 HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
 HELM_SEED, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
 (HELM_FLAGS,) = _blocks("json", FLAGS_PAGE)

@@ -12,7 +12,6 @@ from tests.packaging.manifests.documented import (
     DEPLOYMENT,
     KUSTOMIZATION,
     KUSTOMIZE_PAGE,
-    PATCHES,
     POLICIES,
     TLS_SETUP,
     render_example,
@@ -83,7 +82,8 @@ def test_example_has_all_lines_that_the_page_asks_for(tmp_path: Path) -> None:
 
 
 def test_patch_changes_a_setting_of_the_sidecar(tmp_path: Path) -> None:
-    assert {"name": "CLIENT_PORT", "value": "8080"} in render_example(tmp_path, KUSTOMIZATION + PATCHES).node["env"]
+    uncommented = KUSTOMIZATION.replace("# - {name: CLIENT_PORT", "- {name: CLIENT_PORT")
+    assert {"name": "CLIENT_PORT", "value": "8080"} in render_example(tmp_path, uncommented).node["env"]
 
 
 def test_example_adds_the_sidecar_and_leaves_the_rest_of_the_deployment_alone(tmp_path: Path) -> None:
@@ -161,16 +161,16 @@ def test_other_components_follow_the_sidecar(tmp_path: Path) -> None:
 def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) -> None:
     base = render_example(tmp_path)
     own = base.template["metadata"]["labels"]
-    ingress, metrics, egress = policy("shop-peers"), policy("shop-peers-metrics"), policy("shop-peers-out")
-    assert Manifest([*base.documents, ingress, metrics, egress]).schema_errors() == []
+    ingress, egress = policy("shop-peers"), policy("shop-peers-out")
+    assert Manifest([*base.documents, ingress, egress]).schema_errors() == []
     prometheus = {"app.kubernetes.io/name": "prometheus"}
     ports = (46747, 46748, 4143, 15008)
     for port in ports:
         assert allows_ingress(ingress, own, port, client=own)
         assert not allows_ingress(ingress, own, port, client={"app": "other"})
-        assert allows_ingress(metrics, own, port, prometheus, namespace="monitoring")
-        assert not allows_ingress(metrics, own, port, prometheus, namespace="other")
-        assert not allows_ingress(metrics, own, port, {"app": "other"}, namespace="monitoring")
+        assert allows_ingress(ingress, own, port, prometheus, namespace="monitoring")
+        assert not allows_ingress(ingress, own, port, prometheus, namespace="other")
+        assert not allows_ingress(ingress, own, port, {"app": "other"}, namespace="monitoring")
     dns, peers = egress["spec"]["egress"]
     assert dns == {"ports": [{"port": 53, "protocol": "UDP"}, {"port": 53, "protocol": "TCP"}]}
     assert peers["to"][0]["podSelector"]["matchLabels"].items() <= own.items()

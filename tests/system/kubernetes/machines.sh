@@ -14,7 +14,7 @@ set -euo pipefail
 export FOLDER=${KUBERNETES_FOLDER:-/tmp/gossipcar-kubernetes}
 export PATH=$FOLDER/tools/bin:/usr/sbin:/usr/bin:/sbin:/bin:$PATH KUBECONFIG=$FOLDER/kubeconfig
 SELF=$(realpath "$0")
-VERSION=1.34 # docs/install/kubernetes.md#platforms names it
+VERSION=1.34 # docs/start/caveats.md#what-is-untested names it
 MACHINES="1 2 3"
 # Machine N has the address 10.200.0.(10+N), and its pods have 10.244.N.0/24. The control plane is at $API, and this
 # computer at $HERE, so that kubectl works here, and Prometheus reaches the pods.
