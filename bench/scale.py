@@ -1,19 +1,62 @@
 """Measures how the cost of a `SETEX` that waits for all pods grows with the size of the cluster.
 
-One closed-loop client writes at one node, the writer. All nodes are real processes with default settings, and share
-this machine's cores, so the latency in a large cluster is higher than with a machine for each pod.
+One closed-loop client writes at one node, the writer. All nodes are real processes, and share this machine's cores, so
+the latency in a large cluster is higher than with a machine for each pod.
+
+As in the install, the nodes have a peer secret and find each other by DNS, which needs dnsmasq. They start one by one,
+and DNS lists only those that have started. On a few cores, a hundred nodes that start together, or that keep calling
+missing peers, leave each other too little CPU to answer in time.
 
 The writer's new TCP connections are counted in its own process, by Python's audit event `socket.connect`, because the
-counters in /proc/net cover all processes together. The count includes the writer's gossip rounds, one per second.
+counters in /proc/net cover all processes together. The count includes the writer's syncs and DNS lookups by TCP.
 """
 
 import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from ipaddress import ip_address
 from pathlib import Path
 
 from bench import count_connects, servers, workloads
 from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head
 from bench.load import BadReply
-from bench.measurement import Load, measure, medians, warm_up
+from bench.measurement import Load, measure, medians
+from tests.support.dns_server import NO_DNSMASQ, Dnsmasq, find_dnsmasq
+from tests.support.nodes import RunningNode, wait_until
+from tests.support.ports import free_ports
+
+SERVICE = "peers.test"
+DNS_TTL_SECONDS = 30
+"""Many clusters cache DNS answers for this long."""
+
+
+@contextmanager
+def scaled_out(size: int, tally: Path) -> Iterator[servers.Cluster]:
+    """Runs `size` nodes, each at its own loopback address. The first one counts its connections in the file `tally`."""
+    (peer_port,) = free_ports(1)
+    hosts = [ip_address("127.0.0.2") + number for number in range(size)]
+    with servers.secret_file() as secret, Dnsmasq(secret.parent) as dns, ExitStack() as stack:
+        dns.run(ttl=DNS_TTL_SECONDS)
+        nodes: list[RunningNode] = []
+        for host in hosts:
+            dns.hosts(*(f"{listed} {SERVICE}" for listed in hosts if listed <= host))
+            counting = () if nodes else (count_connects.__file__, str(tally))
+            node = RunningNode(
+                f"--service-dns-name={SERVICE}",
+                f"--peer-host={host}",
+                f"--my-pod-ip={host}",
+                f"--peer-secret-file={secret}",
+                "--bootstrap-policy=strict",
+                "--redis-port=0",
+                peer_port=peer_port,
+                python_flags=(*dns.python_flags, *counting),
+            )
+            nodes.append(stack.enter_context(node))
+            node.health_url = node.peer_url = f"http://{host}:{peer_port}"
+            wait_until(node.is_ready, servers.SETTLE_SECONDS, what=f"node {len(nodes)} to be ready", pause=0.1)
+        cluster = servers.Cluster(nodes)
+        cluster.wait_until_formed(writers=1)
+        yield cluster
 
 
 def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
@@ -21,8 +64,9 @@ def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
     workload, load = workloads.redis_setex(), Load(clients=1)
     with tempfile.NamedTemporaryFile() as tally_file:
         tally = Path(tally_file.name)
-        with servers.cluster(size, writers=1, first_python_flags=[count_connects.__file__, str(tally)]) as cluster:
-            warm_up(cluster, workload, load, seconds)
+        with scaled_out(size, tally) as cluster:
+            # The warm-up has no preload, because a bulk load at 128 nodes overloads a few cores.
+            measure(cluster, workload, load, seconds)
             connects_before = tally.stat().st_size
             results = [measure(cluster, workload, load, seconds) for _ in range(runs)]
             connects = tally.stat().st_size - connects_before
@@ -42,6 +86,8 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--nodes", type=int, nargs="+", default=[3, 8, 16, 32, 64], help="default 3 8 16 32 64")
     add_run_options(parser, runs=3, seconds=2)
     options = parser.parse_args(arguments)
+    if not find_dnsmasq():
+        raise SystemExit(NO_DNSMASQ)
     print(machine())
     print("CPU and connections are per write. Connections are the writer's `socket.connect` audit events.")
     print_table_head(

@@ -119,15 +119,11 @@ def cluster(
     root: Path = ROOT,
     has_secret: bool = True,
     has_tls: bool = False,
-    writers: int | None = None,
-    first_python_flags: Sequence[str] = (),
     route: Callable[[int], int] = lambda port: port,
 ) -> Iterator[Cluster]:
     """Runs `size` nodes from the code in `root`, with the Redis port open, and with the given flags.
 
-    `writers` is the number of nodes, from the first on, that will get writes; by default all. `first_python_flags` are
-    arguments for the Python interpreter of the first node. For a node's peer port, `route` returns the port at which
-    the other nodes reach it.
+    For a node's peer port, `route` returns the port at which the other nodes reach it.
     """
     ports = free_ports(size)
     routes = {port: route(port) for port in ports}
@@ -143,13 +139,12 @@ def cluster(
             flags = (*authority.flags(), "--health-port=0", *flags)
         nodes = []
         for port in ports:
-            python_flags = () if nodes else first_python_flags
             peers = ",".join(f"localhost:{peer if peer == port else routes[peer]}" for peer in ports)
             own_flags = ["--redis-port=0", f"--peers={peers}"] if size > 1 else ["--redis-port=0"]
-            node = RunningNode(*own_flags, *flags, peer_port=port, root=root, python_flags=python_flags)
+            node = RunningNode(*own_flags, *flags, peer_port=port, root=root)
             nodes.append(stack.enter_context(node))
         running = Cluster(nodes)
-        running.wait_until_formed(writers or size)
+        running.wait_until_formed(writers=size)
         yield running
 
 

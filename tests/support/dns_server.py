@@ -28,12 +28,19 @@ sys.path[0] = os.path.dirname(sys.argv[0])
 runpy.run_path(sys.argv[0], run_name="__main__")
 """
 
+NO_DNSMASQ = "dnsmasq is not installed (Debian: apt-get install dnsmasq-base)"
+
+
+def find_dnsmasq() -> str | None:
+    """Returns the path of dnsmasq; None if it is not installed."""
+    return shutil.which("dnsmasq", path="/usr/sbin:/usr/bin:/sbin:/bin") or shutil.which("dnsmasq")
+
 
 def dnsmasq_or_skip() -> str:
     """Returns the path of dnsmasq. Skips the test when it is not installed."""
-    program = shutil.which("dnsmasq", path="/usr/sbin:/usr/bin:/sbin:/bin") or shutil.which("dnsmasq")
+    program = find_dnsmasq()
     if program is None:
-        pytest.skip("dnsmasq is not installed (Debian: apt-get install dnsmasq-base)")
+        pytest.skip(NO_DNSMASQ)
     return program
 
 
