@@ -2,7 +2,6 @@
 
 import logging
 import math
-import math
 from collections.abc import Callable, Collection
 
 from gossip.clock import MonotonicSeconds
