@@ -18,6 +18,20 @@ def delete_many(scene):
         return scene.client.delete(*keys, wait=2, wait_timeout=0.1)
 
 
+def notice_hung_peer(scene):
+    """Returns the numbers of heard and unheard peers. The node needs about two seconds to notice that one hangs."""
+    counts = []
+
+    def has_noticed():
+        report = scene.client.peers()
+        counts.append((len(report["peers"]), len(report["notHeard"])))
+        return counts[-1] == (1, 1)
+
+    with scene.fault(), suppress(AssertionError):
+        wait_until(has_noticed, pause=0.1)
+    return counts[-1]
+
+
 def compute(scene, function=lambda: "3"):
     return scene.client.get_or_compute(scene.new, function, ttl=600, patience=600)
 

@@ -173,7 +173,7 @@ ROWS = {
         large_input=Cell(("RequestRefused", 413), {}, lambda s: s.client.import_records(records(s, MANY))),
     ),
     "stats": Row(lambda s: s.client.stats()["notReadyBecause"], ""),
-    "peers": Row(lambda s: len(s.client.peers()["peers"]), 2),
+    "peers": Row(lambda s: len(s.client.peers()["peers"]), 2, hung_peer=Cell((1, 1), {}, scripts.notice_hung_peer)),
     "usage": Row(lambda s: s.client.usage()["maxValueBytes"], 1048576),
     "close": Row(lambda s: (s.client.close(), s.client.get(s.a)), (None, b"1")),
     "get_or_compute": Row(

@@ -73,6 +73,10 @@ def wrong_cells(pods, situation, package, version):
     return wrong
 
 
+def described(wrong):
+    return "\n".join(f"{kind}.{method}: {text:.300}" for (method, kind), text in wrong.items())
+
+
 @pytest.mark.parametrize("kind", [Client, AsyncClient])
 def test_each_public_method_has_a_row(kind):
     assert {name for name in dir(kind) if not name.startswith("_")} == {*ROWS}
@@ -82,7 +86,7 @@ def test_each_public_method_has_a_row(kind):
 @pytest.mark.parametrize("situation", FAULTS)
 def test_each_method(pods, situation):
     wrong = wrong_cells(pods, situation, gossip.client, "this")
-    assert not wrong, "\n".join(f"{kind}.{method}: {text:.300}" for (method, kind), text in wrong.items())
+    assert not wrong, described(wrong)
 
 
 @pytest.mark.release
@@ -90,4 +94,4 @@ def test_each_method(pods, situation):
 @pytest.mark.parametrize("version", WRONG)
 def test_earlier_client_differs_only_where_it_was_wrong(pods, situation, version, tmp_path_factory):
     wrong = wrong_cells(pods, situation, import_client(check_out(version, tmp_path_factory)), version)
-    assert {method for method, _ in wrong} == WRONG[version].get(situation, set()), wrong
+    assert {method for method, _ in wrong} == WRONG[version].get(situation, set()), described(wrong)
