@@ -20,6 +20,7 @@ from gossip.sync import compat
 from gossip.sync.wire.messages import State
 from tests.support.fakes import NOON, exchange_between, make_store, text_of
 from tests.support.nodes import wait_until
+from tests.support.timeouts import ENDLESS
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.protocols import client_of
 
@@ -27,7 +28,10 @@ LATER = NOON + 3600 * MICROS
 
 
 @pytest.fixture(autouse=True)
-def quick_retry(monkeypatch):
+def patient_folds(monkeypatch):
+    """A fold that stalls for a second gives up until a later tick, but these tests count the ticks."""
+    monkeypatch.setattr(folding, "RESERVE_SECONDS", 60)
+    monkeypatch.setattr(coordinator, "LEASE_SECONDS", ENDLESS)
     monkeypatch.setattr(coordinator, "RETRY_SECONDS", 0.001)
 
 
@@ -205,21 +209,22 @@ def test_fold_needs_the_consent_of_each_node(fault):
     assert shards(cluster) == [0, 0, 0]
 
 
-@pytest.mark.slow
-def test_fold_that_waits_for_a_transaction_until_its_lease_ends_stores_nothing(monkeypatch):
-    cluster, waits = Cluster(2), []
+def test_fold_that_waits_for_a_transaction_until_its_lease_nearly_ends_stores_nothing(monkeypatch):
+    waits, real_time = [], time.monotonic
+    monkeypatch.setattr(time, "monotonic", lambda: real_time() + sum(waits))
+    cluster = Cluster(2)
     leave_shards(cluster, range(11, 15))
     scheduler = cluster.first.atomic.scheduler
     node = scheduler.node
 
     def isolate(keys):
-        """The fold isolates its keys twice: to read them, and to store the total. The second time takes 2 s."""
-        waits.append(2 if waits else 0)
+        """The fold isolates its keys twice: to read them, and to store the total."""
+        waits.append(ENDLESS - 1 if waits else 0)  # the second wait leaves 1 s of the lease
         return node.isolate(keys)
 
-    monkeypatch.setattr(scheduler, "node", replace(node, isolate=isolate, now=lambda: time.monotonic() + sum(waits)))
+    monkeypatch.setattr(scheduler, "node", replace(node, isolate=isolate))
     fold(cluster)
-    assert waits[:2] == [0, 2]
+    assert waits[:2] == [0, ENDLESS - 1]
     assert shards(cluster) == [4, 4], "the peer would have made increments before the commit arrived"
 
 
