@@ -369,9 +369,13 @@ def test_handoff_ends_early_if_no_peer_can_help(answer: Answer, caplog: pytest.L
 def test_handoff_ends_early_if_no_peer_has_answered_for_two_minutes(
     fake_time: SimpleNamespace, seconds_alone: float | None, tries: float
 ) -> None:
-    node = Node({PEER: fail_with(PeerNoResponse("timed out"))}, interval=1)
+    def node_clock() -> float:
+        """Differs from the process's clock, so that the test fails if the handover mixes the two."""
+        return fake_time.monotonic() + 500
+
+    node = Node({PEER: fail_with(PeerNoResponse("timed out"))}, interval=1, now=node_clock)
     started = fake_time.monotonic()
-    node.initiator.last_sync = seconds_alone and started - seconds_alone
+    node.initiator.last_sync = seconds_alone and node_clock() - seconds_alone
     node.stop_after_write(timeout=25)
     assert fake_time.monotonic() - started == pytest.approx(tries, abs=0.2)
 
