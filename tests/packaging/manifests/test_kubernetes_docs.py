@@ -162,16 +162,16 @@ def test_other_components_follow_the_sidecar(tmp_path: Path) -> None:
 def test_network_policies_are_valid_and_allow_what_they_are_for(tmp_path: Path) -> None:
     base = render_example(tmp_path)
     own = base.template["metadata"]["labels"]
-    ingress, egress = policy("shop-peers"), policy("shop-peers-out")
-    assert Manifest([*base.documents, ingress, egress]).schema_errors() == []
+    ingress, metrics, egress = policy("shop-peers"), policy("shop-peers-metrics"), policy("shop-peers-out")
+    assert Manifest([*base.documents, ingress, metrics, egress]).schema_errors() == []
     prometheus = {"app.kubernetes.io/name": "prometheus"}
     ports = (46747, 46748, 4143, 15008)
     for port in ports:
         assert allows_ingress(ingress, own, port, client=own)
         assert not allows_ingress(ingress, own, port, client={"app": "other"})
-        assert allows_ingress(ingress, own, port, prometheus, namespace="monitoring")
-        assert not allows_ingress(ingress, own, port, prometheus, namespace="other")
-        assert not allows_ingress(ingress, own, port, {"app": "other"}, namespace="monitoring")
+        assert allows_ingress(metrics, own, port, prometheus, namespace="monitoring")
+        assert not allows_ingress(metrics, own, port, prometheus, namespace="other")
+        assert not allows_ingress(metrics, own, port, {"app": "other"}, namespace="monitoring")
     dns, peers = egress["spec"]["egress"]
     assert dns == {"ports": [{"port": 53, "protocol": "UDP"}, {"port": 53, "protocol": "TCP"}]}
     assert peers["to"][0]["podSelector"]["matchLabels"].items() <= own.items()
