@@ -28,6 +28,7 @@ SUBCOMMANDS = {
     "rate-limits": "overshoot of a rate limit that several nodes share",
     "delays": "how long the most expensive requests block other clients",
     "bootstrap": "how fast an empty node copies a large map from a peer",
+    "redis-import": "how fast `import` copies sessions from a Redis server",
     "anti-entropy": "bytes, requests and CPU to reconcile two stores",
     "rollout": "write latency and lost sessions during a rolling update (needs root)",
     "memory": "memory per entry, and the resources of an idle node, also beside another git revision",

@@ -31,6 +31,7 @@ TINY_RUNS = {
     "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
     "delays": ["--keys=2000", "export", "GET"],
     "bootstrap": ["--entries=1000"],
+    "redis-import": ["--sessions=100", "--runs=1"],
     "anti-entropy": ["--sizes=1000"],
     "rollout": ["--seconds=0.2"],
     "memory": ["--max-entries=1000"],
