@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from gossip.atomic import coordinator, folding
+from gossip.atomic import coordinator, folding, reservations
 from gossip.atomic.messages import Step
 from gossip.clock import MICROS
 from gossip.keyspace import atomic
@@ -29,9 +29,10 @@ LATER = NOON + 3600 * MICROS
 
 @pytest.fixture(autouse=True)
 def patient_folds(monkeypatch):
-    """A fold that stalls for a second gives up until a later tick, but these tests count the ticks."""
-    monkeypatch.setattr(folding, "RESERVE_SECONDS", 60)
-    monkeypatch.setattr(coordinator, "LEASE_SECONDS", ENDLESS)
+    """Lengthens a fold's time limits, so that a stall doesn't postpone it to a later tick. Also shortens retries."""
+    for module in (coordinator, reservations, atomic):
+        monkeypatch.setattr(module, "LEASE_SECONDS", ENDLESS)
+    monkeypatch.setattr(folding, "RESERVE_SECONDS", 60)  # below the lease, or a fold would retry after losing it
     monkeypatch.setattr(coordinator, "RETRY_SECONDS", 0.001)
 
 
@@ -219,7 +220,7 @@ def test_fold_that_waits_for_a_transaction_until_its_lease_nearly_ends_stores_no
 
     def isolate(keys):
         """The fold isolates its keys twice: to read them, and to store the total."""
-        waits.append(ENDLESS - 1 if waits else 0)  # the second wait leaves 1 s of the lease
+        waits.append(ENDLESS - 1 if waits else 0)  # leaves 1 s of the lease, less than FOLD_MARGIN_SECONDS
         return node.isolate(keys)
 
     monkeypatch.setattr(scheduler, "node", replace(node, isolate=isolate))

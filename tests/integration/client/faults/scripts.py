@@ -19,7 +19,7 @@ def delete_many(scene):
 
 
 def notice_hung_peer(scene):
-    """Returns the numbers of heard and unheard peers. The node needs about two seconds to notice that one hangs."""
+    """Waits until the node reports the hung peer. Returns the last numbers of heard and unheard peers."""
     counts = []
 
     def has_noticed():

@@ -73,7 +73,7 @@ def wrong_cells(pods, situation, package, version):
     return wrong
 
 
-def described(wrong):
+def format_cells(wrong):
     return "\n".join(f"{kind}.{method}: {text:.300}" for (method, kind), text in wrong.items())
 
 
@@ -86,7 +86,7 @@ def test_each_public_method_has_a_row(kind):
 @pytest.mark.parametrize("situation", FAULTS)
 def test_each_method(pods, situation):
     wrong = wrong_cells(pods, situation, gossip.client, "this")
-    assert not wrong, described(wrong)
+    assert not wrong, format_cells(wrong)
 
 
 @pytest.mark.release
@@ -94,4 +94,4 @@ def test_each_method(pods, situation):
 @pytest.mark.parametrize("version", WRONG)
 def test_earlier_client_differs_only_where_it_was_wrong(pods, situation, version, tmp_path_factory):
     wrong = wrong_cells(pods, situation, import_client(check_out(version, tmp_path_factory)), version)
-    assert {method for method, _ in wrong} == WRONG[version].get(situation, set()), described(wrong)
+    assert {method for method, _ in wrong} == WRONG[version].get(situation, set()), format_cells(wrong)
