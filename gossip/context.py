@@ -1,4 +1,4 @@
-"""A node's settings, clocks, random generator, container limits and metrics, which all layers share."""
+"""A node's settings, clocks, threads, random generator, container limits and metrics, which all layers share."""
 
 import random
 from collections.abc import Callable, Mapping
@@ -10,6 +10,7 @@ from gossip.container.cpu_limit import CpuLimit
 from gossip.container.memory_limit import MemoryLimit
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
+from gossip.threads import Threads
 
 
 class Context(NamedTuple):
@@ -21,7 +22,8 @@ class Context(NamedTuple):
     node_id: int
     clock: HybridClock
     now: Callable[[], MonotonicSeconds]
-    """The clock of membership, bootstrap and reports. Blocking waits, leases and caches use the system's clock."""
+    """The clock of the sweeper, the sync layer and reports. Pushes, leases and clients' waits use the system's."""
+    threads: Threads
     rng: random.Random
     memory_limit: MemoryLimit
     cpu_limit: CpuLimit

@@ -1,5 +1,6 @@
-"""How a node's long-lived threads start and stop."""
+"""How a node's threads start, wait and stop."""
 
+import queue
 import threading
 import time
 from collections.abc import Callable
@@ -9,14 +10,47 @@ JOIN_SECONDS = 0.5
 DNS ends when its request times out, which a stop doesn't wait for."""
 
 
+class Threads:
+    """The operating system's threads, and the ways in which they block. The simulation has its own, in virtual time."""
+
+    def new_thread(self, name: str, run: Callable[[], object]) -> threading.Thread:
+        """Returns a daemon thread that has not started. Its `start` raises RuntimeError if the system refuses it."""
+        return threading.Thread(target=run, name=name, daemon=True)
+
+    def new_event(self) -> threading.Event:
+        """Returns an event that is not set."""
+        return threading.Event()
+
+    def new_lock(self) -> threading.Lock:
+        """Returns a lock whose holder may block."""
+        return threading.Lock()
+
+    def new_queue(self) -> queue.SimpleQueue[None]:
+        """Returns an empty queue of wake-ups. A timed wait takes less CPU there than for an event."""
+        return queue.SimpleQueue()
+
+    def sleep(self, seconds: float) -> None:
+        """Blocks the calling thread."""
+        time.sleep(seconds)
+
+
+SYSTEM_THREADS = Threads()
+
+
 class Daemon:
     """A part with one daemon thread, which runs until `stop`."""
 
-    def __init__(self, name: str, run: Callable[[], None], interrupt: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self,
+        name: str,
+        run: Callable[[], None],
+        interrupt: Callable[[], object] = lambda: None,
+        threads: Threads = SYSTEM_THREADS,
+    ) -> None:
         """`run` works until `_stopping` is set. If it sleeps on anything else, `interrupt` must wake it."""
-        self._stopping = threading.Event()
+        self._stopping = threads.new_event()
         self._interrupt = interrupt
-        self._thread = threading.Thread(target=run, name=name, daemon=True)
+        self._thread = threads.new_thread(name, run)
 
     @property
     def alive(self) -> bool:
@@ -40,6 +74,6 @@ def join(thread: threading.Thread | None, timeout: float) -> None:
         thread.join(timeout)
 
 
-def seconds_until(deadline: float) -> float:
-    """Returns the timeout for a wait that must end by a time on the monotonic clock."""
-    return max(0.0, deadline - time.monotonic())
+def seconds_until(deadline: float, now: Callable[[], float]) -> float:
+    """Returns the timeout for a wait that must end by a time on the monotonic clock `now`."""
+    return max(0.0, deadline - now())

@@ -29,7 +29,7 @@ class StoreLayer:
         prefixes = tuple(prefix.encode() for prefix in settings.cache_prefixes)
         self.store = Store(context.node_id, context.clock, limits, seeded_keys, settings.eviction_policy, prefixes)
         self.seeds = Seeds(self.store, [*seeded.items()], settings.seed_file)
-        self.sweeper = Sweeper(self.store, each_second)
+        self.sweeper = Sweeper(self.store, each_second, context.now, context.threads)
 
     def tick(self, has_map: bool) -> None:
         """Does one second's upkeep."""

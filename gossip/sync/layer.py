@@ -1,6 +1,5 @@
 """Assembles the layer that keeps a store in sync with the peers' stores."""
 
-import time
 from collections.abc import Callable
 from functools import partial
 
@@ -34,6 +33,7 @@ class SyncLayer:
         """`on_copied` is called once the node has copied the map, before any client reads."""
         settings, now, rng, interval = context.settings, context.now, context.rng, context.settings.gossip_interval
         self._wait_for_successor = settings.wait_for_successor
+        self._now, threads = now, context.threads
         self._is_stopping = False
 
         self.discoveries = discoveries = network.discoveries
@@ -50,7 +50,8 @@ class SyncLayer:
         is_strict = settings.bootstrap_policy == "strict"
         restraint = Restraint(store, network.ask_map_size)
         renames = RenameGuard(settings, peers, network.ask_foreign_map, now)
-        self.bootstrap = bootstrap = Bootstrap(peers, discoveries, now, on_copied, is_strict, restraint, renames)
+        bootstrap = Bootstrap(peers, discoveries, now, threads, on_copied, is_strict, restraint, renames)
+        self.bootstrap = bootstrap
 
         self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget, now)
         self.broker = Broker(store, is_alone=lambda: bootstrap.reads.is_open and not peers.known())
@@ -60,10 +61,12 @@ class SyncLayer:
         self.new_responder = partial(Responder, protocol, client, bootstrap, replicator)
         """Makes the responder from its `voter` and `stats`, which higher layers have."""
         self.bootstrap_rounds = rounds = BootstrapRounds(bootstrap, initiator, peers, network.ask_readiness)
-        self.loop = GossipLoop(store, initiator, client, bootstrap, rounds, replicator.in_bulk_load, interval, rng)
-        self.catch_up = CatchUp(initiator, peers, bootstrap, rng)
-        self.pauses = PauseDetector(self.catch_up.on_pause, now, context.clock.wall)
-        self.handover = Handover(store, initiator, peers, interval)
+        self.loop = GossipLoop(
+            store, initiator, client, bootstrap, rounds, replicator.in_bulk_load, interval, rng, threads
+        )
+        self.catch_up = CatchUp(initiator, peers, bootstrap, rng, now, threads)
+        self.pauses = PauseDetector(self.catch_up.on_pause, now, context.clock.wall, threads)
+        self.handover = Handover(store, initiator, peers, interval, now, threads)
 
     def _discovery_fails(self) -> bool:
         return any(discovery.failure for discovery in self.discoveries)
@@ -86,9 +89,9 @@ class SyncLayer:
     def prepare_stop(self, lookup_seconds: float) -> None:
         """Looks for the pod that replaces this one. Then holds reads, because this node will miss the next writes."""
         self._is_stopping = True
-        lookups_end = time.monotonic() + lookup_seconds
+        lookups_end = self._now() + lookup_seconds
         for discovery in self.discoveries:
-            discovery.refresh_now(seconds_until(lookups_end))
+            discovery.refresh_now(seconds_until(lookups_end, self._now))
         self.pauses.stop(timeout=0)
         self.broker.leave()
         if self.peers.presumed_alive():
@@ -98,7 +101,7 @@ class SyncLayer:
         """Ends the rounds, and gives all entries to a peer. Then refuses the held reads, and ends discovery. Blocks."""
         self.loop.stop(timeout=0)
         waits = self._wait_for_successor and not self.bootstrap.is_map_elsewhere()
-        self.handover.run(seconds_until(deadline), waits)
+        self.handover.run(seconds_until(deadline, self._now), waits)
         self.bootstrap.reads.refuse_held_reads()
         for discovery in self.discoveries:
             discovery.stop(timeout=0)

@@ -12,6 +12,7 @@ from gossip.sync.peers.discovery import find_sources, known_peers
 from gossip.sync.peers.readiness import ask_foreign_map, ask_readiness
 from gossip.sync.push.replicator import Replicator
 from gossip.sync.wire.messages import MESSAGE_BUDGET, message_limit
+from gossip.sync.wire.pool import get, get_plain
 from gossip.sync.wire.transport import Transport
 
 
@@ -30,7 +31,9 @@ class Network:
         self.transport = Transport(limit, context.metrics, credentials.signer, credentials.client_tls, self.claim)
         self.open_replicator = partial(Replicator, self.transport, settings.gossip_fanout, context.rng)
 
-        self.ask_readiness = partial(ask_readiness, settings)
-        self.ask_map_size = partial(ask_map_size, self.transport.dialer)
-        self.ask_foreign_map = partial(ask_foreign_map, settings, self.transport.dialer)
+        dialer = self.transport.dialer
+        get_with_tls = partial(get, dialer) if dialer.uses_tls else None
+        self.ask_readiness = partial(ask_readiness, settings, get_plain)
+        self.ask_map_size = partial(ask_map_size, dialer)
+        self.ask_foreign_map = partial(ask_foreign_map, settings, get_plain, get_with_tls)
         self.ask_token_hash = fetch_token_hash

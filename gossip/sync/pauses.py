@@ -18,7 +18,7 @@ from collections.abc import Callable
 
 from gossip.clock import MICROS
 from gossip.sync.peers.silence import SILENCE_SECONDS
-from gossip.threads import Daemon
+from gossip.threads import SYSTEM_THREADS, Daemon, Threads
 
 HEARTBEAT_SECONDS = 0.5 * SILENCE_SECONDS
 """Seconds between the heartbeats that the pause detector's own thread records, so that an idle process doesn't look
@@ -39,7 +39,13 @@ class PauseDetector(Daemon):
     """Detects pauses of this process from gaps between heartbeats, and reports each pause once. Safe to use from any
     thread."""
 
-    def __init__(self, on_pause: Callable[[float], object], now: Callable[[], float], wall: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        on_pause: Callable[[float], object],
+        now: Callable[[], float],
+        wall: Callable[[], int],
+        threads: Threads = SYSTEM_THREADS,
+    ) -> None:
         """`on_pause` gets the seconds for which this process was frozen, on the thread that noticed it. It must not
         block."""
         self._on_pause = on_pause
@@ -52,9 +58,9 @@ class PauseDetector(Daemon):
         self._due = self._wall_due = -math.inf
         """The earliest time at which the method `check` again stores the clock readings whose gaps reveal a pause: on
         the monotonic clock (seconds) and on the wall clock (microseconds)."""
-        self._wake_ups: queue.SimpleQueue[None] = queue.SimpleQueue()
-        """Ends the heartbeat thread's sleep at a stop. Waiting for `_stopping` would take more CPU."""
-        super().__init__("pause-detector", self._run, lambda: self._wake_ups.put(None))
+        self._wake_ups = threads.new_queue()
+        """Ends the heartbeat thread's sleep at a stop."""
+        super().__init__("pause-detector", self._run, lambda: self._wake_ups.put(None), threads)
 
     def check(self) -> None:
         """Records a heartbeat, and calls `on_pause` if the process was paused since the last one. Most calls only read

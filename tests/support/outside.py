@@ -12,6 +12,7 @@ from gossip.observability.metrics import Metrics
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.wire.messages import MESSAGE_BUDGET, PeerFault
+from gossip.threads import SYSTEM_THREADS
 
 _ENVIRON = {"CLUSTER_NAME": "test", "CLIENT_HOST": "127.0.0.1", "PEER_HOST": "127.0.0.1", "PEER_ADMISSION": "any"}
 
@@ -23,7 +24,7 @@ def settings_with(**values):
     return replace(load_settings({}, _ENVIRON | environ), **{"my_pod_name": "", **values})
 
 
-def fake_context(node_id, clock, now, rng, settings) -> Context:
+def fake_context(node_id, clock, now, rng, settings, threads=SYSTEM_THREADS) -> Context:
     """Returns the context of a node in a container without limits."""
     return Context(
         settings=settings,
@@ -31,9 +32,10 @@ def fake_context(node_id, clock, now, rng, settings) -> Context:
         node_id=node_id,
         clock=clock,
         now=now,
+        threads=threads,
         rng=rng,
         memory_limit=SimpleNamespace(bytes=None, warning="", check=lambda: None),
-        cpu_limit=SimpleNamespace(cores=None, throttled_seconds=None, stats={}, check=lambda: None),
+        cpu_limit=SimpleNamespace(cores=None, throttled_seconds=None, stats={}, start=lambda: None, check=lambda: None),
         metrics=Metrics(),
         faults=FaultReporter(),
     )

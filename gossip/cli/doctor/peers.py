@@ -42,7 +42,7 @@ from gossip.sync.wire.messages import (
     TlsRequired,
     UnexpectedAnswer,
 )
-from gossip.sync.wire.pool import get
+from gossip.sync.wire.pool import get, get_plain
 from gossip.sync.wire.transport import Transport
 
 if TYPE_CHECKING:
@@ -249,9 +249,12 @@ class PeerCheck:
             return isinstance(error, (PeerTimedOut, TimeoutError))
         return False
 
+    def _readiness(self, address: Address) -> Readiness:
+        return ask_readiness(self._settings, get_plain, address)
+
     def explain(self, address: Address, fault: PeerFault) -> str:
         """Returns a diagnosis, with advice, of the `fault` that occurred in contacting the program at `address`."""
-        if isinstance(fault, TlsFailed) and ask_readiness(self._settings, address) is Readiness.OTHER_CLUSTER:
+        if isinstance(fault, TlsFailed) and self._readiness(address) is Readiness.OTHER_CLUSTER:
             return f"belongs to another cluster than {self._settings.cluster_name!r}: {OTHER_CLUSTER_ADVICE}"
         if isinstance(fault, (SignatureRejected, NotAuthenticated)):
             return (
@@ -274,7 +277,7 @@ class PeerCheck:
             return f"{fault}: check that this is a node's PEER_PORT, and allow it in the policy of your mesh or proxy"
         if isinstance(fault, NobodyListens):
             return f"{fault}: check that this is the PEER_PORT of a running node, and that no proxy denies it"
-        if isinstance(fault, PeerTimedOut) and ask_readiness(self._settings, address) is not Readiness.UNKNOWN:
+        if isinstance(fault, PeerTimedOut) and self._readiness(address) is not Readiness.UNKNOWN:
             return SMALL_MESSAGES_ONLY  # even a TLS handshake can be too large
         return f"a program listens there, but {fault}"
 

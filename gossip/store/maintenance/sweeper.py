@@ -2,14 +2,13 @@
 
 import itertools
 import logging
-import time
 from collections.abc import Callable
 
 from gossip.clock import MICROS, MonotonicSeconds
 from gossip.container.allocator import release_free_memory
 from gossip.observability import near_limit
 from gossip.store.store import Store
-from gossip.threads import Daemon
+from gossip.threads import Daemon, Threads
 
 log = logging.getLogger("gossipcar.sweeper")
 
@@ -20,22 +19,25 @@ class Sweeper(Daemon):
     RELEASE_EVERY = 10
     """Number of sweeps between two attempts to return free memory to the operating system."""
 
-    def __init__(self, store: Store, each_second: Callable[[], None]) -> None:
+    def __init__(
+        self, store: Store, each_second: Callable[[], None], now: Callable[[], MonotonicSeconds], threads: Threads
+    ) -> None:
         """Creates the thread without starting it. The thread calls `each_second` after each sweep."""
         self._each_second = each_second
         self._store = store
+        self._now = now
         self._has_evicted = self._has_evicted_tags = False
-        super().__init__("sweep", self._run)
+        super().__init__("sweep", self._run, threads=threads)
 
     def _run(self) -> None:
         sweeps = itertools.count(1)
         sweep_at, renew_at = self._next_second(), 0.0
-        while not self._stopping.wait(max(0.0, min(sweep_at, renew_at) - time.monotonic())):
+        while not self._stopping.wait(max(0.0, min(sweep_at, renew_at) - self._now())):
             try:
-                if time.monotonic() >= renew_at:
-                    renew_at = time.monotonic() + 1
-                    renew_at = time.monotonic() + self._store.cache.promote_read_entries()
-                if time.monotonic() >= sweep_at:
+                if self._now() >= renew_at:
+                    renew_at = self._now() + 1
+                    renew_at = self._now() + self._store.cache.promote_read_entries()
+                if self._now() >= sweep_at:
                     sweep_at = self._next_second()
                     self._store.remove_expired()
                     self._each_second()
@@ -65,4 +67,4 @@ class Sweeper(Daemon):
 
     def _next_second(self) -> MonotonicSeconds:
         """Returns when the wall clock reaches its next whole second."""
-        return time.monotonic() + 1 - self._store.clock.wall() % MICROS / MICROS
+        return self._now() + 1 - self._store.clock.wall() % MICROS / MICROS

@@ -27,6 +27,7 @@ from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, SyncResult
+from gossip.threads import Threads
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -60,6 +61,7 @@ class Bootstrap:
         peers: Membership,
         discoveries: Sequence[AnyDiscovery],
         now: Callable[[], MonotonicSeconds],
+        threads: Threads,
         on_copied: Callable[[], object],
         strict: bool,
         restraint: Restraint,
@@ -75,7 +77,7 @@ class Bootstrap:
         self._renames: RenameGuard | None = renames
         """None once the node has been ready, because only a new pod can stall a rollout."""
         self._lock = threading.RLock()
-        self.round_is_due = threading.Event()
+        self.round_is_due = threads.new_event()
         """Setting this event wakes the gossip thread, so that the next round starts at once."""
         self.reads = ReadGate(lambda: self.not_ready_reason, now)
         """The gate for clients' reads, which opens when the node is READY."""

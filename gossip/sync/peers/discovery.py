@@ -19,7 +19,6 @@ Only this module imports `dns`, and it does so lazily: a node that needs no DNS 
 import logging
 import random
 import socket
-import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
@@ -31,7 +30,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 from gossip.config.settings import Settings
 from gossip.observability.logs import log_recovery
 from gossip.parsing.address import Address, is_ip
-from gossip.threads import Daemon
+from gossip.threads import SYSTEM_THREADS, Daemon, Threads
 
 if TYPE_CHECKING:
     import dns.name
@@ -88,12 +87,12 @@ class Discovery(Daemon, ABC, Generic[Query]):
     """A source of peer addresses that refreshes itself periodically on its own thread. `find_sources` creates the
     sources."""
 
-    def __init__(self, lookups: Iterable[Query]) -> None:
+    def __init__(self, lookups: Iterable[Query], threads: Threads = SYSTEM_THREADS) -> None:
         self._answers: dict[Query, tuple[Address, ...]] = dict.fromkeys(lookups, ())
         """The peer addresses from the last successful answer to each DNS lookup."""
-        self._wake = threading.Event()
-        self._refreshed = threading.Event()
-        super().__init__("discovery", self._run, self._wake.set)
+        self._wake = threads.new_event()
+        self._refreshed = threads.new_event()
+        super().__init__("discovery", self._run, self._wake.set, threads)
         self._logged = ("", "")
         """The outcome (such as failed, truncated or empty) and the looked-up name of the last DNS refresh, so that only
         changes are logged."""
@@ -356,10 +355,11 @@ class DnsDiscovery(Discovery[str]):
         interval: float,
         resolver: Callable[[], "dns.resolver.Resolver"] = system_resolver,
         now: Callable[[], float] = time.monotonic,
+        threads: Threads = SYSTEM_THREADS,
     ) -> None:
         """`port` is the peer port for addresses from A and AAAA records, which have no port. `interval` is the minimum
         time between refreshes, in seconds. Raises DnsUnavailable."""
-        super().__init__(["SRV"] if name.startswith("_") else ["A", "AAAA"])
+        super().__init__(["SRV"] if name.startswith("_") else ["A", "AAAA"], threads)
         # Fails at startup if DNS is unusable, instead of in every lookup.
         resolver()
         self._name = name

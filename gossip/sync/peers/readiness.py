@@ -2,7 +2,7 @@
 and its answer fits into one packet. So it may answer although each sync fails."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from hashlib import sha256
@@ -11,11 +11,9 @@ from urllib.parse import unquote
 
 from gossip.config.settings import DEFAULT_HEALTH_PORT, Settings
 from gossip.parsing.address import Address
-from gossip.sync.wire.dialer import Dialer
 from gossip.sync.wire.faults import BUSY
-from gossip.sync.wire.http_heads import MAX_ERROR_BYTES
+from gossip.sync.wire.http_heads import MAX_ERROR_BYTES, ResponseHead
 from gossip.sync.wire.messages import MESSAGE_BUDGET, OTHER_CLUSTER, PeerDead, PeerFault
-from gossip.sync.wire.pool import get
 
 STOPPING = "this node is stopping"
 """The text of a stopping node's 503. Such a node is unready, but still has its map. All releases send this text."""
@@ -39,6 +37,9 @@ _TIMEOUT_SECONDS = 0.5
 _FOREIGN_TIMEOUT_SECONDS = 2.0
 """The timeout of `ask_foreign_map`. That node has just answered a sync, so it is more likely throttled than gone."""
 _FAILURES = (PeerFault, OSError, ValueError)
+
+Get = Callable[[Address, str, float, int, str], tuple[ResponseHead, bytes]]
+"""`gossip.sync.wire.pool.get` with its dialer."""
 
 
 class Readiness(Enum):
@@ -66,23 +67,23 @@ def cluster_hash(name: str) -> str:
     return sha256(name.encode()).hexdigest()
 
 
-def ask_readiness(settings: Settings, peer: Address) -> Readiness:
+def ask_readiness(settings: Settings, get: Get, peer: Address) -> Readiness:
     """Returns what the node at `peer` says, on its peer port or, with TLS, on its health port. Blocks for up to 2 s."""
     for address in _plain_addresses(settings, peer):
         with suppress(*_FAILURES):
-            readiness, _ = _ask(Dialer(), address, settings.cluster_name, _TIMEOUT_SECONDS)
+            readiness, _ = _ask(get, address, settings.cluster_name, _TIMEOUT_SECONDS)
             if readiness is not Readiness.UNKNOWN:
                 return readiness
     return Readiness.UNKNOWN
 
 
-def ask_foreign_map(settings: Settings, dialer: Dialer, peer: Address) -> ForeignMap | None:
+def ask_foreign_map(settings: Settings, get_plain: Get, get_with_tls: Get | None, peer: Address) -> ForeignMap | None:
     """Returns whether a node at `peer` has another cluster's map, and whose; None if it doesn't tell. Blocks."""
-    routes = [(dialer, peer)] if dialer.uses_tls else []  # a policy may close the health port
-    routes += [(Dialer(), address) for address in _plain_addresses(settings, peer)]
-    for route_dialer, address in routes:
+    routes = [(get_with_tls, peer)] if get_with_tls else []  # a policy may close the health port
+    routes += [(get_plain, address) for address in _plain_addresses(settings, peer)]
+    for get, address in routes:
         try:
-            if found := _ask_foreign_map(route_dialer, address, settings.cluster_name):
+            if found := _ask_foreign_map(get, address, settings.cluster_name):
                 return found
         except _FAILURES as error:
             if isinstance(error, PeerDead) and address == peer:
@@ -97,23 +98,23 @@ def _plain_addresses(settings: Settings, peer: Address) -> list[Address]:
     return [peer, peer._replace(port=settings.health_port or DEFAULT_HEALTH_PORT)]
 
 
-def _ask_foreign_map(dialer: Dialer, address: Address, own_cluster: str) -> ForeignMap | None:
-    for_this_cluster, pod = _ask(dialer, address, own_cluster, _FOREIGN_TIMEOUT_SECONDS)
-    for_its_cluster, _ = _ask(dialer, address, cluster=None, timeout=_FOREIGN_TIMEOUT_SECONDS)
+def _ask_foreign_map(get: Get, address: Address, own_cluster: str) -> ForeignMap | None:
+    for_this_cluster, pod = _ask(get, address, own_cluster, _FOREIGN_TIMEOUT_SECONDS)
+    for_its_cluster, _ = _ask(get, address, cluster=None, timeout=_FOREIGN_TIMEOUT_SECONDS)
     if Readiness.UNKNOWN in (for_this_cluster, for_its_cluster):
         return None
     if for_this_cluster is not Readiness.OTHER_CLUSTER or for_its_cluster is not Readiness.HAS_MAP:
         return ForeignMap(exists=False)
     if pod:
         return ForeignMap(exists=True, pod=pod)
-    head, body = get(dialer, address, "/peers", _FOREIGN_TIMEOUT_SECONDS, MESSAGE_BUDGET)
+    head, body = get(address, "/peers", _FOREIGN_TIMEOUT_SECONDS, MESSAGE_BUDGET, "")
     return ForeignMap(exists=True, peers=_PEER_NAME.findall(body.decode())) if head.status == 200 else None
 
 
-def _ask(dialer: Dialer, address: Address, cluster: str | None, timeout: float) -> tuple[Readiness, str]:
+def _ask(get: Get, address: Address, cluster: str | None, timeout: float) -> tuple[Readiness, str]:
     """Returns the readiness that a node of `cluster` is told, and the pod's name if it is told. Raises `_FAILURES`."""
     header = f"{CLUSTER_HEADER}: {cluster_hash(cluster)}\r\n" if cluster else ""
-    head, body = get(dialer, address, "/readyz", timeout, MAX_ERROR_BYTES, header)
+    head, body = get(address, "/readyz", timeout, MAX_ERROR_BYTES, header)
     readiness = _readiness_of(head.status, body.decode(errors="replace")) if head.has_node_text else Readiness.UNKNOWN
     return readiness, unquote(head.pod)
 

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import may_block
 from gossip.net.polling import taking_turns, wake_after_turn
 from gossip.parsing.address import Address
@@ -45,6 +46,17 @@ Step = Callable[[float], float]
 """Gets the time, does the work that is due, and returns when to call it again. Times are in monotonic seconds."""
 
 log = logging.getLogger("gossipcar.push")
+
+
+def announce_leave(protocol: PeerProtocol, client: PeerClient, deadline: MonotonicSeconds) -> None:
+    """Tells the peers that this node is leaving, because DNS may list its address for 30 s more. Blocks.
+
+    Dead addresses are told, too. A node may just have started there, and would wait for this node to let it join.
+    """
+    peers = client.peers
+    dead = [address for address in peers.known() if peers[address].state is State.DEAD]
+    told = [*dict.fromkeys(peers.push_targets() + dead)][:MAX_LEAVE_MESSAGES]
+    client.ping_all(told, protocol.ping_message(), deadline, _LEAVE_SECONDS)
 
 
 class Replicator(Daemon):
@@ -115,26 +127,15 @@ class Replicator(Daemon):
         deadline = time.monotonic() + timeout
         self._drain_is_requested = True
         self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
-        # The pings tell peers that this node is leaving, so that they stop choosing it to relay pushes: DNS may list
-        # its address for 30 s more, while nothing answers there. Without pushes (fanout 0), no peer needs to be told.
-        peers = self._peers_to_leave() if self._fanout else []
-        self._client.ping_all(peers, self._protocol.ping_message(), deadline, _LEAVE_SECONDS)
+        if self._fanout:  # without pushes, no peer needs to be told
+            announce_leave(self._protocol, self._client, deadline)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
-
-    def _peers_to_leave(self) -> list[Address]:
-        """Returns the peers that get pushes, and the dead ones, where a node may just have started.
-
-        If such a node has had a request from this node, it would otherwise wait for this node to let it join.
-        """
-        peers = self._client.peers
-        dead = [address for address in peers.known() if peers[address].state is State.DEAD]
-        return [*dict.fromkeys(peers.push_targets() + dead)][:MAX_LEAVE_MESSAGES]
 
     def _wait_until(self, condition: Callable[[], bool], deadline: float) -> None:
         """Waits until `condition` holds between two iterations of the replicator, or `deadline` (monotonic seconds)."""
         with self._stepped:
             self._links.wake()
-            while self.alive and self._stepped.wait(seconds_until(deadline)) and not condition():
+            while self.alive and self._stepped.wait(seconds_until(deadline, time.monotonic)) and not condition():
                 pass
 
     def _wake_pusher(self) -> None:

@@ -18,7 +18,7 @@ from gossip.sync.bootstrap.rounds import BootstrapRounds
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
 from gossip.sync.wire.messages import SyncResult
-from gossip.threads import Daemon
+from gossip.threads import Daemon, Threads
 
 JITTER = 0.2
 """Fraction by which each gossip interval is randomly lengthened or shortened, at most."""
@@ -46,6 +46,7 @@ class GossipLoop(Daemon):
         in_bulk_load: Callable[[], bool],
         interval: float,
         rng: random.Random,
+        threads: Threads,
     ) -> None:
         """`in_bulk_load` returns whether this node or a peer is pushing many writes."""
         self._store = store
@@ -57,7 +58,7 @@ class GossipLoop(Daemon):
         self._in_bulk_load = in_bulk_load
         self._interval = interval
         self._rng = rng
-        super().__init__("gossip", self._run, self._cancel_round)
+        super().__init__("gossip", self._run, self._cancel_round, threads)
         self._skipped_rounds = 0
         # A node that has not synced for most of a tombstone's lifetime would count as stale.
         self._max_skipped_rounds = min(MAX_SKIPPED_ROUNDS, store.tombstones.min_lifetime / MICROS / 4 / interval)

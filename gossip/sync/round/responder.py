@@ -63,6 +63,7 @@ class Responder:
         self._stats = stats
         self._protocol = protocol
         self._peers = client.peers
+        self._now = client.now
         self._faults = client.faults
         self._metrics = client.metrics
         self._bootstrap = bootstrap
@@ -78,7 +79,7 @@ class Responder:
     def known_sender(self, metadata: bytes) -> NodeMeta | None:
         """Returns the sender of a message whose metadata is known; otherwise None."""
         sender, expires_at = self._known_metadata.get(metadata, (None, 0.0))
-        return sender if time.monotonic() < expires_at else None
+        return sender if self._now() < expires_at else None
 
     def answer(self, request: bytes, host: str, briefly: bool = False) -> bytes:
         """Returns the encoded response to a message from the IP address `host`. Raises PeerFault if it isn't valid.
@@ -146,7 +147,7 @@ class Responder:
 
     def _remember(self, metadata: bytes, sender: NodeMeta) -> None:
         if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.is_stale(sender):
-            self._known_metadata[metadata] = sender, time.monotonic() + KNOWN_METADATA_SECONDS
+            self._known_metadata[metadata] = sender, self._now() + KNOWN_METADATA_SECONDS
 
     def _count(self, received: int, merged: MergeResult) -> None:
         if merged.refused:

@@ -162,6 +162,11 @@ def get(
         return connection.request(request, time.monotonic() + timeout, limit)
 
 
+def get_plain(address: Address, path: str, timeout: float, limit: int, headers: str = "") -> tuple[ResponseHead, bytes]:
+    """Returns the response to one `get` without TLS."""
+    return get(Dialer(), address, path, timeout, limit, headers)
+
+
 class ConnectionPool:
     """The idle connections that were used last. Safe to use from any thread."""
 

@@ -22,6 +22,7 @@ from gossip.sync.wire.messages import (
     PeerTimedOut,
     PeerUnreachable,
 )
+from gossip.threads import SYSTEM_THREADS
 from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_protocol, make_store
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
@@ -36,8 +37,7 @@ def fake_time(process_clock, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace
         process_clock.now += seconds
 
     fake = SimpleNamespace(monotonic=process_clock, sleep=sleep)
-    for module in ("handover", "catch_up"):
-        monkeypatch.setattr(f"gossip.sync.{module}.time", fake)
+    monkeypatch.setattr(SYSTEM_THREADS, "sleep", sleep)
     return fake
 
 
