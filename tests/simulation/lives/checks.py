@@ -1,0 +1,275 @@
+"""What must hold at each step of a life. `Checks` judges by what really happened, which no node can know.
+
+Clients write each key once, and delete it at most once. An application that finds no map *founds* one: it writes keys
+that nobody deletes. A pod *has* that map if it holds them all. Times are `Timeline.age`, unless they say otherwise.
+
+Each exception names the section of the manual that states it. `life.py` has the fifth check, that of recovery.
+"""
+
+import math
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from gossip.sync.round.initiator import REQUEST_SECONDS
+
+
+class Violation(BaseException):
+    """A check has failed. This is no `Exception`, because the nodes' threads would survive that."""
+
+    def __init__(self, check, text):
+        super().__init__(f"{check}: {text}")
+        self.check = check
+
+
+@dataclass
+class _Copy:
+    """One copy of the map at a sidecar, from its start or from its latest drop."""
+
+    began: float
+    """The earliest start among this copy and the unfinished copies that it has been compared with."""
+    began_monotonic: float
+    earlier_maps: int
+    """How many maps had been founded when it began."""
+    heard: dict = field(default_factory=dict)
+    """A vector clock: for each sidecar, up to when a chain of complete syncs has brought all its writes."""
+    may_have_heard: dict = field(default_factory=dict)
+    """Like `heard`, from any requests between sidecars with equal values. A node may count some of those as syncs."""
+    sources: dict = field(default_factory=dict)
+    """For each sidecar whose entries it got before it was ready: `heard` of that sidecar, as it was then."""
+    settled_deletes: frozenset = frozenset()
+    """The keys that must not return here: two ready pods have shared the tombstone, well after the delete."""
+
+
+@dataclass
+class _Truth:
+    """What really happened to one sidecar."""
+
+    copy: _Copy
+    first_ready: float = math.inf
+    is_ready: bool = False
+    dropped_monotonic: float = -math.inf
+    values: set = field(default_factory=set)
+    tombstones: set = field(default_factory=set)
+    unsynced: set = field(default_factory=set)
+    """The keys that its own clients have written since it last had the same entries as a peer."""
+    values_at_stop: set | None = None
+    answered_at: dict = field(default_factory=dict)
+    """By IP address: the sidecar with which it last had a sync there."""
+    lost: set = field(default_factory=set)
+    """The keys that it has dropped in this step, and that nobody has deleted."""
+
+
+def _latest(one, other):
+    """Returns the union of two vector clocks."""
+    return one | {sidecar: until for sidecar, until in other.items() if until > one.get(sidecar, -1)}
+
+
+class Checks:
+    """Watches the sidecars of the Deployment, and raises `Violation`."""
+
+    def __init__(self, timeline, network, settings):
+        self.maps = []
+        """The keys of each map that was founded."""
+        self._timeline, self._network = timeline, network
+        self._truths = {}
+        self._recent_seconds = 0.75 * min(settings.tombstone_ttl, 300)
+        """Guarantees, "Network partitions": no pod drops its replica after a shorter time without a sync."""
+        self._deletes = {}
+        """For each deleted key: when that was, and the maps of the pods that held it. The maps are None if they
+        differed, or the key's writer had not synced since the write."""
+        self._holders = defaultdict(dict)
+        """For each key: from when until when each sidecar held its value, without regard to breaks."""
+        self._requests = []
+
+    def watch(self, sidecar):
+        self._truths[sidecar] = _Truth(self._new_copy({}))
+        sidecar.store.on_change(lambda key, old, new: self._on_change(sidecar, key, new))
+        on_sync = sidecar.bootstrap.on_sync
+
+        def note_sync(address, result):
+            self._on_sync(sidecar, sidecar.peer, result)
+            on_sync(address, result)
+
+        sidecar.bootstrap.on_sync = note_sync
+
+    def _new_copy(self, may_have_heard):
+        return _Copy(self._timeline.age, self._timeline.now, len(self.maps), may_have_heard=may_have_heard)
+
+    def values_of(self, sidecar):
+        return self._truths[sidecar].values
+
+    def maps_of(self, sidecar):
+        """Returns the numbers of the maps that a sidecar has."""
+        return {number for number, keys in enumerate(self.maps, 1) if keys <= self.values_of(sidecar)}
+
+    def _heard_by(self, sidecar):
+        return self._truths[sidecar].copy.heard | {sidecar: self._timeline.age}
+
+    def _may_have_heard(self, sidecar):
+        return _latest(self._heard_by(sidecar), self._truths[sidecar].copy.may_have_heard)
+
+    # Events
+
+    def on_delete(self, sidecar, key):
+        maps = self.maps_of(sidecar)
+        others = [holder for holder in self._holders[key] if holder.is_alive and holder is not sidecar]
+        is_shared = all(self.maps_of(other) == maps and key not in self._truths[other].unsynced for other in others)
+        self._deletes.setdefault(key, (self._timeline.age, maps if is_shared else None))
+
+    def on_request(self, sender, receiver):
+        if sender in self._truths and receiver in self._truths:
+            self._requests.append((self._timeline.age, sender, receiver))
+            one, other = self._truths[sender], self._truths[receiver]
+            if not (one.is_ready or other.is_ready):
+                one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
+            if one.values == other.values:
+                other.copy.may_have_heard = _latest(other.copy.may_have_heard, self._may_have_heard(sender))
+
+    def after_step(self, sidecar):
+        if not (truth := self._truths.get(sidecar)):
+            return
+        was_ready, truth.is_ready = truth.is_ready, sidecar.bootstrap.is_ready
+        if truth.lost or (was_ready and not truth.is_ready):
+            self._check_drop(sidecar, was_ready)
+            # Its earlier messages may still arrive.
+            in_flight, truth.dropped_monotonic = self._may_have_heard(sidecar), self._timeline.now
+            truth.lost, truth.copy = set(), self._new_copy(in_flight)
+        if truth.is_ready and not was_ready:
+            truth.first_ready = min(truth.first_ready, self._timeline.age)
+            self._check_start(sidecar)
+        if sidecar.store.draining and truth.values_at_stop is None:
+            truth.values_at_stop = {*truth.values}
+
+    def _on_change(self, sidecar, key, entry):
+        truth, age = self._truths[sidecar], self._timeline.age
+        truth.tombstones.discard(key)
+        if entry and entry.value is not None:
+            truth.values.add(key)
+            first, _ = self._holders[key].get(sidecar, (age, None))
+            self._holders[key][sidecar] = first, math.inf
+            if entry.origin == sidecar.store.node_id:
+                truth.unsynced.add(key)
+            elif not truth.is_ready:
+                self._on_copied(truth.copy, sidecar.peer)
+            if truth.is_ready and key in truth.copy.settled_deletes:
+                self._check_return(sidecar, key)
+            return
+        if entry:
+            truth.tombstones.add(key)
+        if key in truth.values:
+            truth.values.remove(key)
+            self._holders[key][sidecar] = self._holders[key][sidecar][0], age
+            if key not in self._deletes:
+                truth.lost.add(key)
+
+    def _on_copied(self, copy, peer):
+        source = self._truths[peer]
+        if self._timeline.now < source.dropped_monotonic + REQUEST_SECONDS:
+            copy.began = -math.inf  # the entries may be from before the drop
+        if source.is_ready or source.copy.heard:
+            copy.sources[peer] = self._heard_by(peer)
+        if not source.is_ready:
+            copy.sources = source.copy.sources | copy.sources
+
+    def _on_sync(self, initiator, responder, result):
+        one, other = self._truths[initiator], self._truths[responder]
+        heard = _latest(self._heard_by(initiator), self._heard_by(responder))
+        one.answered_at[responder.pod.host] = responder
+        if result.is_finished:
+            answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
+            one.copy.heard = _latest(one.copy.heard, answered)
+        if not result.in_sync:
+            return
+        other.copy.heard, one.unsynced, other.unsynced = _latest(other.copy.heard, answered), set(), set()
+        settled = one.copy.settled_deletes | other.copy.settled_deletes
+        if one.is_ready and other.is_ready:
+            ages = {key: self._timeline.age - self._deletes[key][0] for key in one.tombstones - settled}
+            settled |= {key for key, age in ages.items() if self._recent_seconds / 2 < age < self._recent_seconds}
+        one.copy.settled_deletes = other.copy.settled_deletes = settled - one.values
+
+    # 1. A pod that has the map loses no key, and stays ready, unless it may really have missed a delete.
+
+    def _check_drop(self, sidecar, was_ready):
+        truth, peer = self._truths[sidecar], sidecar.peer
+        had_same_map = any(other in truth.copy.heard for other in self._may_have_heard(peer))
+        if had_same_map and self._may_have_missed_delete(self._heard_by(sidecar), peer):
+            return
+        if was_ready:
+            has_keys = any(keys & self.values_of(peer) for keys in self.maps if keys & truth.lost) or not truth.lost
+            text = f"{sidecar} has dropped {len(truth.lost)} keys for {peer}, but has missed no delete"
+            raise Violation("needless drop" if has_keys else "lost map", text)
+        is_stalled = self._timeline.age - truth.copy.began >= self._recent_seconds
+        if not (is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in truth.copy.sources.values())):
+            raise Violation("second copy", f"{sidecar} has dropped its copy for {peer}, but has missed no delete")
+
+    def _may_have_missed_delete(self, heard, peer):
+        """Returns whether `peer` knows of a time long ago in which a pod had clients, and which `heard` lacks."""
+        long_ago = self._timeline.age - self._recent_seconds
+        return any(
+            max(heard.get(sidecar, 0), self._truths[sidecar].first_ready) < min(until, long_ago)
+            for sidecar, until in self._may_have_heard(peer).items()
+        )
+
+    # 2. No deleted key returns. Guarantees, "Network partitions", has the exceptions. A key may return to a pod that
+    #    was alone at the delete, from its writer, from another map, or from several pods unless they have just met.
+
+    def _check_return(self, sidecar, key):
+        (deleted, maps), age, holders = self._deletes[key], self._timeline.age, self._holders[key]
+
+        def held(holder, at):
+            begin, end = holders.get(holder, (0, 0))
+            return begin <= at < end
+
+        # Nodes allow a third of a recent sync's age for a delete to spread. Half of that is certain to be covered.
+        later = (request for request in self._requests if request[0] > deleted + self._recent_seconds / 6)
+        met = next((at for at, one, other in later if held(one, at) and held(other, at)), math.inf)
+        has_just_met = met > max(age - min(60, self._recent_seconds), deleted + self._recent_seconds * 4 / 3)
+        if has_just_met and self.maps_of(sidecar) == self.maps_of(sidecar.peer) == maps:
+            text = f"{key.decode()}, deleted {age - deleted:.1f} s ago, returns from {sidecar.peer} to {sidecar}"
+            raise Violation("resurrection", text)
+        for truth in self._truths.values():
+            truth.copy.settled_deletes -= {key}
+
+    # 3. A strict pod doesn't turn ready without the map while a pod that has it answers.
+
+    def _check_start(self, sidecar):
+        if sidecar.settings.bootstrap_policy != "strict" or sidecar.store.draining:
+            return
+        # Keep the map, "When a new pod can't copy the map": the replica of any ready pod will do, even an outdated one.
+        heard = self._truths[sidecar].copy.heard.items()
+        if any(
+            self._truths[other].first_ready < until and not other.bootstrap.incomplete_reason for other, until in heard
+        ):
+            return
+        name, maps = sidecar.settings.cluster_name, self.maps_of(sidecar)
+        ready = [other for other, truth in self._truths.items() if truth.is_ready and other.is_alive]
+        ready.remove(sidecar)
+        # Keep the map, "A changed cluster name": once one pod is ready under a name, the others follow it.
+        ready = [other for other in ready if other.settings.cluster_name == name] or ready
+        sources = [other for other in ready if self.maps_of(other) & maps]
+        is_second_best = sources and all(source.bootstrap.incomplete_reason for source in sources)
+        for holder in ready:
+            missed = {number for number in self.maps_of(holder) if number <= self._truths[sidecar].copy.earlier_maps}
+            is_better = not maps or (is_second_best and not holder.bootstrap.incomplete_reason)
+            if missed - maps and is_better and self._answers(holder, sidecar):
+                check = "empty start" if holder.settings.cluster_name == name else "rename"
+                raise Violation(check, f"{sidecar} is ready without the map of {holder}")
+
+    def _answers(self, holder, sidecar):
+        """Returns whether nothing has hidden `holder` from a new sidecar: Keep the map, "When all peers look dead"."""
+        listed, name = sidecar.listed_pods, sidecar.settings.cluster_name
+        asked = (other for _, one, other in self._requests if one is sidecar and other.settings.cluster_name == name)
+        looks_current = {pod.host for pod in listed} & {other.pod.host for other in (sidecar, *asked)}
+        if looks_current and sidecar.pod not in listed and holder.pod not in listed:
+            return False
+        here, there = sidecar.pod.machine, holder.pod.machine
+        return here is there or max(here.silent_until, there.silent_until) < self._truths[sidecar].copy.began_monotonic
+
+    # 4. `handed over` is true.
+
+    def on_handed_over(self, sidecar, address):
+        truth = self._truths[sidecar]
+        successor = truth.answered_at[address.host]
+        missing = (truth.values_at_stop & truth.values) - self.values_of(successor) - self._deletes.keys()
+        if missing:
+            raise Violation("false handover", f"{successor} lacks {len(missing)} keys of {sidecar}")

@@ -1,0 +1,185 @@
+"""A small model of Kubernetes: a Deployment with its ReplicaSets, the kubelet, a headless Service and a DNS cache."""
+
+import math
+from collections import Counter
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import count
+from typing import NamedTuple
+
+from tests.simulation.lives.network import Machine
+from tests.simulation.lives.sidecar import Sidecar
+
+GRACE_PERIOD_SECONDS = 30
+_SUFFIXES = "bcdfghjklmnpqrstvwxz"
+"""The letters of a pod's random suffix."""
+
+
+class Template(NamedTuple):
+    revision: int
+    cluster_name: str
+
+
+@dataclass(eq=False)
+class Pod:
+    name: str
+    template: Template | None
+    """None for a pod of another application."""
+    machine: Machine
+    host: str
+    sidecar: Sidecar | None = None
+    restarts: int = 0
+    is_ready: bool = False
+    """Whether the sidecar has passed its startup probe, so that the application runs."""
+    is_terminating: bool = False
+
+
+class Deployment:
+    """Keeps `replicas` pods of `template` running, with Kubernetes' default strategy."""
+
+    def __init__(self, timeline, network, rng, settings, replicas, dns_seconds, note, on_start):
+        """`dns_seconds` is how long DNS caches an answer. `on_start` gets each sidecar before it runs."""
+        self.replicas = replicas
+        self.template = Template(1, settings.cluster_name)
+        self.pods = []
+        self.strangers = []
+        """The pods of another application, which have got the address of a deleted pod."""
+        self._timeline, self._network, self._rng, self._settings = timeline, network, rng, settings
+        self._note, self._on_start = note, on_start
+        self._replica_sets = Counter()
+        self._numbers = count(1)
+        self._dns_seconds, self._dns_answer, self._dns_expiry = dns_seconds, [], -math.inf
+        self._reconcile()
+
+    @property
+    def active_pods(self):
+        return [pod for pod in self.pods if not pod.is_terminating]
+
+    @property
+    def sidecars(self):
+        return [pod.sidecar for pod in self.pods if pod.sidecar]
+
+    @property
+    def is_settled(self):
+        """Whether the rollout has ended, and all pods are ready."""
+        updated = [pod for pod in self.active_pods if pod.template == self.template and pod.is_ready]
+        return len(updated) == len(self.pods) == self.replicas
+
+    def delete(self, pod):
+        """Stops the application, and then the sidecar."""
+        if not pod.is_terminating:
+            pod.is_terminating = True
+            self._note(pod.name, "is deleted")
+            self._on_machine(pod, self._rng.uniform(0, 2), partial(self._terminate, pod))
+            self._on_machine(pod, GRACE_PERIOD_SECONDS, partial(self._remove, pod))
+
+    def crash(self, pod):
+        """Kills a pod's sidecar. The kubelet restarts it."""
+        if pod.sidecar:
+            self._note(pod.sidecar, "crashes")
+            self._kill(pod)
+            self._on_machine(pod, self._rng.choice([1, 10]), partial(self._start_sidecar, pod))
+
+    def _reconcile(self):
+        self._timeline.call_later(1, self._reconcile)
+        for pod in self.pods:
+            if pod.sidecar and not (pod.is_ready or pod.machine.is_paused or pod.is_terminating):
+                pod.is_ready = pod.sidecar.readyz().status == 200
+        self._roll()
+        for template, replicas in self._replica_sets.items():
+            pods = [pod for pod in self.active_pods if pod.template == template]
+            for _ in range(replicas - len(pods)):
+                self._create(template)
+            for pod in sorted(pods, key=lambda pod: not pod.is_ready)[replicas:]:
+                self.delete(pod)
+
+    def _roll(self):
+        """Sizes the ReplicaSets as the Deployment controller does, with 25 % for `maxSurge` and `maxUnavailable`."""
+        sets, new = self._replica_sets, self.template
+        ready = Counter(pod.template for pod in self.active_pods if pod.is_ready)
+        min_ready, max_pods = self.replicas - self.replicas // 4, self.replicas + math.ceil(self.replicas / 4)
+        sets[new] = min(self.replicas, sets[new] + max(0, max_pods - sets.total()))
+        excess = sets.total() - min_ready - max(0, sets[new] - ready[new])
+        for keeps_ready_pods in (True, False):
+            for old in sorted(sets.keys() - {new}):
+                removed = max(0, min(excess, sets[old] - ready[old] * keeps_ready_pods))
+                sets[old] -= removed
+                excess -= removed
+
+    def _create(self, template):
+        machines = [machine for machine in self._network.machines if not machine.is_paused]
+        if not machines:
+            return
+        number = next(self._numbers)
+        free = [host for host in (f"10.0.0.{each}" for each in range(1, 60)) if host not in self._network.pods]
+        host = free[0] if self._rng.random() < 0.3 else self._rng.choice(free)  # the first was most likely in use
+        pod = Pod(f"pod {number}", template, self._rng.choice(machines), host)
+        self.pods.append(pod)
+        self._network.pods[host] = pod
+        self._note(pod.name, f"is created on machine {pod.machine.name} at {host}, from revision {template.revision}")
+        self._on_machine(pod, self._rng.choice([0.1, 1, 1, 8]) * self._rng.random(), partial(self._start_sidecar, pod))
+
+    def _start_sidecar(self, pod):
+        if pod.is_terminating:
+            return
+        suffix = "".join(_SUFFIXES[int(digit)] for digit in pod.name.split()[-1].zfill(5))
+        application = "shop" if pod.template else "blog"
+        settings = replace(
+            self._settings,
+            cluster_name=pod.template.cluster_name if pod.template else application,
+            my_pod_name=f"{application}-7d9f8c6b54-{suffix}",
+            my_pod_ip=pod.host,
+        )
+        name = f"{pod.name}.{pod.restarts}" if pod.restarts else pod.name
+        dns = self._look_up if pod.template else lambda: ([pod], 30)
+        pod.restarts += 1
+        pod.sidecar = Sidecar(pod, name, settings, self._timeline, self._network, dns, self._rng)
+        if pod.template:
+            self._on_start(pod.sidecar)
+        pod.sidecar.start()
+
+    def _terminate(self, pod):
+        pod.is_ready = False
+        if pod.sidecar:
+            self._note(pod.sidecar, "gets SIGTERM")
+            pod.sidecar.terminate(on_exit=partial(self._remove, pod))
+        else:
+            self._remove(pod)
+
+    def _remove(self, pod):
+        if self._network.pods.get(pod.host) is not pod:
+            return
+        self._kill(pod)
+        del self._network.pods[pod.host]
+        (self.pods if pod.template else self.strangers).remove(pod)
+        self._note(pod.name, "is gone")
+        if pod.template and self._rng.random() < 0.1:
+            self._create_stranger(pod)
+
+    def _create_stranger(self, former):
+        pod = Pod(f"stranger {next(self._numbers)}", None, former.machine, former.host)
+        self.strangers.append(pod)
+        self._network.pods[pod.host] = pod
+        self._note(pod.name, f"of the application blog gets the address {pod.host}")
+        self._start_sidecar(pod)
+        self._on_machine(pod, 45, partial(self._remove, pod))
+
+    def _kill(self, pod):
+        if pod.sidecar:
+            pod.sidecar.kill()
+        pod.sidecar, pod.is_ready = None, False
+
+    def _on_machine(self, pod, seconds, act):
+        """Has the pod's kubelet call `act`, once its machine runs."""
+        self._timeline.call_later(seconds, lambda: self._on_machine(pod, 1, act) if pod.machine.is_paused else act())
+
+    def _look_up(self):
+        """Returns the Service's pods from the DNS cache, and their TTL."""
+        now = self._timeline.now
+        if now >= self._dns_expiry:
+            self._dns_answer, self._dns_expiry = [*self.pods], now + self._dns_seconds
+        return self._dns_answer, math.ceil(self._dns_expiry - now)
+
+    def close(self):
+        for pod in self._network.pods.values():
+            self._kill(pod)

@@ -1,0 +1,73 @@
+"""The machines, and the pod network between them."""
+
+import math
+from dataclasses import dataclass
+
+from gossip.sync.wire.messages import PeerDead, PeerNoResponse, PeerTimedOut
+
+LATENCY_SECONDS = 0.001
+SMALL_BYTES = 600
+"""The largest message that passes a wrong MTU. The maps are small, so this is less than a real packet holds."""
+
+
+@dataclass(eq=False)
+class Machine:
+    """A machine, and the faults of its links to the other machines."""
+
+    name: str
+    is_paused: bool = False
+    is_cut_off: bool = False
+    reaches_dns: bool = True
+    max_bytes: float = math.inf
+    bytes_per_second: float = math.inf
+    silent_until: float = -math.inf
+    """When its latest pause or partition ended, on the monotonic clock; infinite while that lasts."""
+
+
+class Network:
+    """Carries requests between sidecars."""
+
+    def __init__(self, timeline):
+        self.machines = [Machine(name) for name in ("a", "b", "c")]
+        self.pods = {}
+        """By IP address: the pods of all applications."""
+        self.on_request = lambda sender, receiver: None
+        self._timeline = timeline
+
+    def request(self, sender, address, size, timeout, answer):
+        """Has the sidecar at `address` call `answer`, which returns (result, bytes). Blocks. Raises PeerFault."""
+        pod = self.pods.get(address.host)
+        if not pod or pod.machine.is_paused or _seconds(sender.pod.machine, pod.machine, 0) == math.inf:
+            sender.sleep(timeout)
+            raise PeerNoResponse(f"{address} is not reachable: timed out")
+        if not (receiver := pod.sidecar):
+            sender.sleep(2 * LATENCY_SECONDS)
+            raise PeerDead(f"{address} is not reachable: connection refused")
+        results, answered = [], sender.new_event()
+
+        def serve():
+            receiver.peer = sender
+            result, result_size = answer(receiver)
+            self.on_request(sender, receiver)
+            results.append((result, self._timeline.age))
+            self._deliver(receiver, sender, result_size, answered.set)
+
+        self._deliver(sender, receiver, size, serve)
+        if not answered.wait(timeout):
+            raise PeerTimedOut(f"{address} sent no valid answer: timed out")
+        sender.peer, (result, sender.peer_answered) = receiver, results[0]
+        return result
+
+    def _deliver(self, sender, receiver, size, on_arrival):
+        seconds = _seconds(sender.pod.machine, receiver.pod.machine, size)
+        if seconds < math.inf:
+            self._timeline.call_later(seconds, on_arrival, receiver)
+
+
+def _seconds(here, there, size):
+    """Returns how long a message takes from one machine to another; infinite if it is lost."""
+    if here is there:
+        return LATENCY_SECONDS
+    if here.is_cut_off or there.is_cut_off or size > min(here.max_bytes, there.max_bytes):
+        return math.inf
+    return LATENCY_SECONDS + size / min(here.bytes_per_second, there.bytes_per_second)

@@ -1,0 +1,188 @@
+"""One process of the sidecar: the product's `Node`, on virtual time and a simulated network.
+
+Only what holds sockets is replaced: HTTP and signatures between the nodes, the resolver, and the replicator's links.
+"""
+
+import random
+from functools import partial
+from types import SimpleNamespace
+
+from gossip.clock import MICROS, HybridClock
+from gossip.frontends.http.reports import status
+from gossip.net.http.response import HttpError
+from gossip.node import Node
+from gossip.parsing.address import Address
+from gossip.security.credentials import Credentials
+from gossip.sync.peers import readiness
+from gossip.sync.peers.discovery import LOOKUP_SECONDS, DnsDiscovery, known_peers
+from gossip.sync.push.broadcast import Broadcaster
+from gossip.sync.push.pusher import push_timeout
+from gossip.sync.push.replicator import announce_leave
+from gossip.sync.wire import codec
+from gossip.sync.wire.http_heads import POD_HEADER, ResponseHead
+from gossip.sync.wire.messages import PeerFault
+from tests.simulation.lives.virtual_time import Process
+from tests.support.outside import FakeNetwork, fake_context
+
+MESSAGE_BUDGET = 1000
+"""So small that the copy of a few dozen keys takes several messages."""
+
+
+class Sidecar(Process):
+    """A running node in a pod."""
+
+    def __init__(self, pod, name, settings, timeline, network, dns, rng):
+        super().__init__(timeline)
+        self.pod, self.name, self.settings = pod, name, settings
+        self.peer = None
+        """The sidecar whose message arrived last."""
+        self.peer_answered = 0.0
+        """When the answer that arrived last was sent, on the wall clock."""
+        self.listed_pods = []
+        """The pods in its latest answer from DNS."""
+        self._network = network
+        clock = HybridClock(timeline.wall_micros, lambda: round(timeline.now * MICROS))
+        rng = random.Random(rng.getrandbits(64))
+        context = fake_context(rng.getrandbits(64), clock, timeline.monotonic, rng, settings, threads=self)
+        discoveries = [_Discovery(self, dns)]
+        outside = FakeNetwork(
+            partial(known_peers, (), discoveries),
+            discoveries=discoveries,
+            own_addresses={Address(settings.my_pod_ip, settings.default_peer_port)},
+            message_budget=MESSAGE_BUDGET,
+            post=self.post,
+            ask_each=self.ask_each,
+            ask_readiness=partial(readiness.ask_readiness, settings, self._get),
+            ask_foreign_map=partial(readiness.ask_foreign_map, settings, self._get, None),
+            open_replicator=partial(_Replicator, self, rng),
+        )
+        self.node = Node(context, Credentials(None, None, tuple), outside)
+        self.store, self.bootstrap = self.node.storage.store, self.node.sync.bootstrap
+        self.node.sync.pauses._wall = lambda: 0  # a fast wall clock would look like pauses
+
+    def __str__(self):
+        return self.name
+
+    def start(self):
+        self.timeline.call_later(0, self.node.start, self)
+
+    def terminate(self, on_exit):
+        """Sends SIGTERM."""
+
+        def stop():
+            self.node.stop()
+            self.timeline.call_later(0, on_exit)
+
+        self.new_thread("main", stop).start()
+
+    def readyz(self, headers=None):
+        """Returns the response to `GET /readyz`."""
+        try:
+            return status.ready(self.node.ports.status, SimpleNamespace(head=SimpleNamespace(headers=headers or {})))
+        except HttpError as error:
+            return error.response
+
+    def post(self, address, message, timeout):
+        def answer(receiver):
+            try:
+                response = receiver.node.ports.peer_services.responder.answer(message, self.settings.my_pod_ip)
+            except PeerFault as fault:
+                return fault, 0
+            return response, len(response)
+
+        response = self._network.request(self, address, len(message), timeout, answer)
+        if isinstance(response, PeerFault):
+            raise response
+        return response
+
+    def ask_each(self, addresses, ask):
+        answered = []
+        threads = [self.new_thread("ask", lambda at=at: ask(at) and answered.append(at)) for at in addresses]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        return [address for address in addresses if address in answered]
+
+    def _get(self, address, path, timeout, limit, headers):
+        assert path == "/readyz"
+        if address.port != self.settings.default_peer_port:
+            raise ConnectionRefusedError("the health port is closed")
+        name, _, value = headers.strip().encode().partition(b": ")
+        response = self._network.request(
+            self, address, 0, timeout, lambda peer: (peer.readyz({name.lower(): value}), 0)
+        )
+        body, pod = b"".join(response.body), dict(response.headers).get(POD_HEADER, "")
+        return ResponseHead(response.status, 0, len(body), False, "", False, "", response.content_type, pod), body
+
+
+class _Records(list):
+    """An answer of dnspython."""
+
+    def __init__(self, pods, ttl):
+        super().__init__(SimpleNamespace(address=pod.host) for pod in pods)
+        self.rrset = SimpleNamespace(ttl=ttl)
+
+
+class _Discovery(DnsDiscovery):
+    def __init__(self, sidecar, dns):
+        settings, now = sidecar.settings, sidecar.timeline.monotonic
+        super().__init__("peers", settings.default_peer_port, settings.gossip_interval, lambda: None, now, sidecar)
+        self._sidecar = sidecar
+        self._dns = dns
+
+    def _resolve(self, name, record_type):
+        if not self._sidecar.pod.machine.reaches_dns:
+            self._sidecar.sleep(LOOKUP_SECONDS)
+            raise TimeoutError("DNS does not answer")
+        pods, ttl = self._dns()
+        self._sidecar.listed_pods = pods
+        return _Records(pods, ttl) if pods and record_type == "A" else None
+
+
+class _Replicator:
+    """Sends each batch of writes from a thread of its own."""
+
+    send = wake = replicate = None
+
+    def __init__(self, sidecar, rng, store, bridge, protocol, client):
+        self._sidecar, self._store, self._protocol, self._client = sidecar, store, protocol, client
+        self._broadcaster = Broadcaster(protocol, client.peers, sidecar.settings.gossip_fanout, rng)
+
+    def start(self):
+        self._store.outbox.start(lambda: self._sidecar.new_thread("push", self._push_own).start())
+
+    def relay(self, message):
+        if steps := self._broadcaster.relay(message):
+            self._sidecar.new_thread("relay", partial(self._push, steps)).start()
+
+    def drain(self, timeout):
+        deadline = self._client.now() + timeout
+        self._push_own()
+        announce_leave(self._protocol, self._client, deadline)
+
+    def in_bulk_load(self):
+        return False
+
+    def drive(self, step):
+        pass
+
+    def stop(self, timeout):
+        pass
+
+    def _push_own(self):
+        self._push(self._broadcaster.deliver(self._store.outbox.take_all()))
+
+    def _push(self, steps):
+        for deliveries in steps:
+            self._sidecar.ask_each(deliveries, self._deliver)
+
+    def _deliver(self, delivery):
+        client, address, push = self._client, delivery.address, delivery.message
+        began, timeout = client.now(), push_timeout(client.peers[address])
+        try:
+            client.verify(address, push.sender, timeout)
+            ack = client.read_ack(address, push, self._sidecar.post(address, codec.encode(push), timeout))
+            delivery.accepted = not ack.sender.leaving
+        except PeerFault as fault:
+            client.failed(address, fault, began)
