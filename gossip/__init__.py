@@ -8,4 +8,4 @@ The event loop and the HTTP parser are ours (`net/`). A sync uses `urllib`, of w
 each request to our own handler (`sync/wire/transport.py`). Pushes don't use `urllib`.
 """
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
