@@ -13,6 +13,7 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | rebuild values from deltas | 0.9 | sends it the whole values of each commit |
 | restrain itself while it copies the map | 0.10 | ignores its watermarks meanwhile (`bootstrap/restraint.py`) |
 | name its pod to another cluster | 0.11 | goes by the names in its `/peers` (`bootstrap/renames.py`) |
+| tell its gaps, and which map it has | 0.12 | compares sync windows with it (`staleness.py`) |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
 change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained
@@ -20,7 +21,7 @@ where it is sent.
 """
 
 from gossip.store.entries.entry import NEVER
-from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, History, Message, NodeMeta
 
 MAX_LEGACY_PEERS = 32
 """Number of peers up to which idle links stay open unless each peer `accepts_links`. Any other peer accepts only 64
@@ -31,9 +32,9 @@ LEGACY_SIGNED_RATE = 1_200
 more than 1,600."""
 
 
-def drops_tombstones_early(sender: NodeMeta) -> bool:
-    """Returns whether a peer sends and reads GC watermarks."""
-    return sender.gc_watermark is not None
+def resets_for_gc_watermark(sender: NodeMeta) -> bool:
+    """Returns whether a peer always resets if it is stale by a GC watermark. That came with eviction, in 0.4."""
+    return sender.eviction_watermark is not None
 
 
 def gc_watermark_of(sender: NodeMeta) -> GcWatermark:
@@ -42,6 +43,11 @@ def gc_watermark_of(sender: NodeMeta) -> GcWatermark:
         return sender.gc_watermark
     # Messages without a sync window, such as acks, have no watermark in any release.
     return GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
+
+
+def history_of(sender: NodeMeta) -> History:
+    """Returns a peer's history. A peer that sends only a sync window may have adopted it without getting the map."""
+    return sender.history or History(sender.sync_window.since if sender.has_map else 0, sender.sync_window.until)
 
 
 def eviction_watermark_of(sender: NodeMeta) -> EvictionWatermark:

@@ -53,7 +53,7 @@ class SyncLayer:
         bootstrap = Bootstrap(peers, discoveries, now, threads, on_copied, is_strict, restraint, renames)
         self.bootstrap = bootstrap
 
-        self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget, now)
+        self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget)
         self.broker = Broker(store, is_alone=lambda: bootstrap.reads.is_open and not peers.known())
         self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
 

@@ -1,176 +1,183 @@
 """Keeps deleted keys from returning with a node that was disconnected for too long.
 
 Nodes drop tombstones after `TOMBSTONE_TTL`, and earlier if there are many. A node that was disconnected for longer is
-stale: it may still have values that the others deleted, and no tombstone is left to correct it.
+*stale*: it may still have values that the others deleted, and no tombstone is left to correct it. With a TTL of 24 h:
 
-Nodes detect staleness from the metadata that each message has about its sender: its GC watermark, and its *sync
-window*. The sender knows all deletes from the window's `since` until its last sync, `until`. A sync is *recent* if
-peers still have the tombstones of all deletes since then. A node is *new* while it has met only nodes that have just
-started, like itself.
-
-A node is stale compared with a peer if its last sync was before the deletes that the peer still remembers. But if that
-sync was before the peer's whole window, the peer belongs to a younger cluster, which can't tell what was deleted.
-
-An example, with a `TOMBSTONE_TTL` of 24 h:
-
-    Monday 20:00     Node B loses its connection. Its sync window ends.
+    Monday 20:00     Node B loses its connection.
     Monday 21:00     `old` is deleted at node A.
     Tuesday 10:00    `new` is written at B.
     Tuesday 21:00    A drops the tombstone of `old`.
     Wednesday 00:00  B is connected again. It is stale, so it drops everything but `new`. Then both have the same map.
 
+Each message has its sender's `History` and GC watermark, which `histories.py` compares. A sync is *recent* while peers
+must still have the tombstones of all deletes since then: 225 s by default. A *gap* is a longer time without a sync.
+
 Invariants:
 
-- Stale nodes reset: a stale node drops all entries but its own writes since its last sync, before it processes the
-  peer's message. Then it copies the peer's map.
-- Stale entries are refused: from a stale peer, a node accepts only entries written since that peer's last sync.
-- Inherited window: the window of a new node begins when the node starts, because its map is empty then. When it meets
-  an established node, it adopts that node's window, because it may get older values from there.
-- Grace period: new or long-disconnected nodes that meet only each other may be the whole cluster. Their syncs mark them
-  as up to date with deletes once they have met no recently synced peer for `GRACE_SECONDS`.
-- New nodes announce no sync: during the grace period, a new node doesn't say when it last synced. Otherwise a stale
-  node could take new nodes for the cluster, and drop entries that no other node has.
-- Shed tombstones count late: a full store may drop young tombstones to make room, but its GC watermark covers them only
-  once they would be five minutes old (`gossip.store.retention.tombstones`). Otherwise, a few seconds without a sync
-  would make a node drop its whole map.
+- Stale nodes reset: a node is stale if its last sync was before the deletes that a peer remembers, and their entries
+  differ. It drops all but its own writes since that sync, and copies the map again. Peers refuse its older entries.
+- Only the same map counts: a node that has a map is stale only compared with a peer that has the same
+  `History.founded`, which spreads by complete syncs alone. So a node that has never had a map removes nothing from it.
+- Gaps end slowly: a sync can't show that a gap hid no deletes, because both nodes may have been cut off. So nodes that
+  copy entries from before a gap share that gap. They can still turn out stale for one *grace period* after its end,
+  60 s by default. Their new syncs make no peer stale for two grace periods, so none of them makes another stale.
+
+Releases up to 0.11 send a `SyncWindow` instead of a history. It has no gap, and they adopt it without the map.
 """
 
+import logging
 import threading
-from collections.abc import Callable
+from datetime import datetime, timezone
 
-from gossip.clock import MICROS, MonotonicSeconds, UnixMicros
+from gossip.clock import MICROS, UnixMicros
+from gossip.store.entries.entry import NEVER
 from gossip.store.store import Store
-from gossip.sync.bootstrap.phases import Bootstrap
-from gossip.sync.wire.messages import SyncWindow
+from gossip.sync import compat
+from gossip.sync.bootstrap.phases import Bootstrap, Phase
+from gossip.sync.histories import NO_GAP, Gap, HistoryRules, Side
+from gossip.sync.wire.messages import History, NodeMeta, SyncWindow
 
-STALE_AFTER = 3 / 4
-"""Fraction of the tombstone lifetime after which a node without a sync is stale. The remainder is a margin for clock
-skew, and for deletes that had not reached every node."""
-
-GRACE_SECONDS = 60.0
-"""Length of the grace period, in which a new or long-disconnected node looks for a peer with a recent sync."""
+log = logging.getLogger("gossipcar.gossip")
 
 
 class StalenessGuard:
-    """Keeps this node's sync window, and decides whether this node or a peer is stale. Safe to use from any thread."""
+    """Keeps this node's history, and decides whether this node or a peer is stale. Safe to use from any thread."""
 
-    def __init__(self, store: Store, bootstrap: Bootstrap, now: Callable[[], MonotonicSeconds]) -> None:
-        self.window = SyncWindow(store.clock.wall(), 0)
-        """This node's sync window: from its own start, or one adopted from a peer, until its last complete sync."""
-        self.own_until: UnixMicros = 0
-        """The timestamp up to which this node's own writes are known to have reached a peer."""
+    def __init__(self, store: Store, bootstrap: Bootstrap) -> None:
+        self.warning = ""
+        """A sentence about the latest time that this node was stale; empty if it never was."""
+        self.resets = 0
+        """How often this node has dropped its entries. A comparison that began before a reset shows nothing."""
         self._store = store
-        self._now = now
+        self._wall = store.clock.wall
         self._bootstrap = bootstrap
+        self._rules = HistoryRules(store.tombstones, store.clock.wall)
         self._lock = threading.Lock()
-        self._is_new = True
-        """Whether this node is new. It then announces its last sync as 0, for up to `GRACE_SECONDS` after its first
-        sync, in case a longer-running peer turns up."""
-        self._grace_started_at: MonotonicSeconds | None = None
-        """Start of the grace period, at the first sync of two new or long-disconnected nodes; None outside it."""
-        self._recent_micros = int(STALE_AFTER * store.tombstones.min_lifetime)
-        """The age up to which a sync is recent. This holds even if a full store has shed younger tombstones."""
-        # The grace period is capped below the tombstones' minimum lifetime. This node's syncs are not announced during
-        # the period, so a longer one could make it seem stale.
-        self._grace_seconds = min(GRACE_SECONDS, self._recent_micros / MICROS)
+        self._copy_began = self._wall()
+        self._history = History(founded=0, synced=self._copy_began)
+        """Its `founded` is 0 until a complete sync in which one of the two nodes has a map."""
+        self._own_until: UnixMicros = 0
+        """This node's latest timestamp when its last complete sync began."""
+        self._reset_by: Side | None = None
+        """The peer that last made this node stale, as it was then."""
 
-    def announced(self) -> SyncWindow:
-        """Returns the sync window to send to peers. Its `until` is 0 while this node is new, until the grace period
-        ends.
+    # Questions
 
-        Call it before reading the entries for a message. Otherwise this node might drop those entries as stale in
-        between, and send them with its renewed window, so that the peer would trust them.
+    @property
+    def history(self) -> History:
+        """This node's history. A node that has ended its copy without a map has founded one."""
+        history = self._history
+        if history.founded or self._bootstrap.phase is Phase.COPYING:
+            return history
+        return history._replace(founded=self._copy_began)
+
+    @property
+    def own_until(self) -> UnixMicros:
+        """The timestamp up to which this node's own writes are known to have reached the cluster."""
+        return min(self._own_until, self._rules.last_sync(self._history))
+
+    def sync_window(self, for_stale_peer: bool = False) -> SyncWindow:
+        """Returns this node's history for releases up to 0.11.
+
+        They reset for any peer with a later window, even if it lacks the map or shares their gap. So such a node
+        leaves `since` at 0, except in its answer to a peer that it has found stale.
         """
-        is_hidden = self._is_new and not self._grace_period_is_over()
-        return self.window._replace(until=0) if is_hidden else self.window
+        history, bootstrap = self._history, self._bootstrap
+        if not history.founded:
+            return SyncWindow(0, 0)
+        if for_stale_peer:
+            return SyncWindow(history.founded, self._rules.last_sync(history, grace_periods=2))
+        has_map, has_gap = bootstrap.is_ready and not bootstrap.incomplete_reason, self._rules.gap_of(history) != NO_GAP
+        return SyncWindow(history.founded if has_map and not has_gap else 0, history.synced)
 
-    def on_peer_window(self, theirs: SyncWindow, gc_watermark: UnixMicros = 0, may_remove: bool = True) -> bool:
-        """Returns whether this node is stale compared with a peer that has this sync window and GC watermark.
+    def stale_since(self, peer: NodeMeta) -> UnixMicros | None:
+        """Returns the last sync of a peer that is stale; None if it is not."""
+        history = compat.history_of(peer)
+        if self._rules.is_recent(history) or not (peer.history or history.founded):
+            return None
+        own, theirs = self._sides(peer)
+        if self._reset_by and not own.history.founded and self._wall() < self._copy_began + self._rules.grace_micros:
+            own = self._reset_by  # or two nodes that have just reset would give each other their old entries back
+        if not compat.resets_for_gc_watermark(peer):
+            own = own._replace(gc_watermark=0)
+        is_stale = self._rules.is_stale(theirs, own, by_last_sync_alone=not peer.history)
+        return self._rules.last_sync(theirs.history) if is_stale else None
 
-        If so, drops this node's old entries and restarts the bootstrap. A new node adopts the peer's window. Only a
-        peer that `may_remove` entries makes this node stale.
+    def _is_stale(self, peer: NodeMeta) -> bool:
+        return self._rules.is_stale(*self._sides(peer), by_last_sync_alone=not peer.history)
+
+    def _sides(self, peer: NodeMeta) -> tuple[Side, Side]:
+        own = self._rules.side(self.history, self._store.tombstones.gc_watermark)
+        return own, self._rules.side(compat.history_of(peer), compat.gc_watermark_of(peer).until)
+
+    # Events
+
+    def on_message(self, peer: NodeMeta, brings_copy: bool) -> None:
+        """Resets this node if it is stale compared with a message's sender.
+
+        Call it before the message is merged. `brings_copy` says whether it is part of a sync, and has entries.
         """
-        if not self._is_new and self._is_recent(self.window):
-            # Fast path, taken for almost every message: a node with a recent sync is not stale.
-            return False
+        if self.history.founded and self._rules.is_recent(self._history):
+            return  # almost every message takes this path
         with self._lock:
-            own, theirs = self.window, self._limit_to_clock(theirs)
-            if may_remove and self._is_behind(theirs, gc_watermark):
-                # Reads are blocked before this node drops its outdated entries, so that no client reads an empty map.
-                self._bootstrap.restart()
-                self._store.drop_before(self._store.clock.latest, self.own_until)
-                self._adopt_window(theirs)
-                return True
-            if self._is_new and theirs.until:
-                self._adopt_window(theirs._replace(until=min(own.until or theirs.until, theirs.until)))
-            # Both nodes have just started, so no value from the peer is older than the peer's start (`theirs.since`).
-            # Earlier deletes can't affect such values, so this node's window may extend to that time.
-            elif self._is_new:
-                self.window = own._replace(until=max(own.until, theirs.since))
-            return False
+            # After a pause, the peer may only be ahead with its sweep. The fingerprint sweeps here, so ask again.
+            if self._is_stale(peer) and self._store.fingerprint() != peer.fingerprint and self._is_stale(peer):
+                self._reset(peer)
+            if brings_copy and not self.history.founded and not self.stale_since(peer):
+                # A copy that makes progress counts as a sync, or a slow one would start again and again.
+                own, theirs = self._history._replace(synced=self._wall()), self._sides(peer)[1].history
+                starts, ends = zip(self._rules.gap_of(own), self._rules.gap_of(theirs), strict=True)
+                self._history = self._with_gap(own, Gap(min(starts), max(ends)), peer)
 
-    def _is_recent(self, window: SyncWindow) -> bool:
-        """Returns whether the last sync of the node with this sync window is recent."""
-        return window.until >= self._store.clock.wall() - self._recent_micros
-
-    def _is_behind(self, theirs: SyncWindow, gc_watermark: UnixMicros) -> bool:
-        """Returns whether this node is stale compared with a peer that has this sync window and GC watermark.
-
-        If each node may lack deletes of the other, only the node that synced earlier is stale.
-        """
-        own, own_gc_watermark = self.window, self._store.tombstones.gc_watermark
-        return self._may_lack_deletes(own, theirs, gc_watermark) and (
-            own.until < theirs.until or not self._may_lack_deletes(theirs, own, own_gc_watermark)
-        )
-
-    def _adopt_window(self, window: SyncWindow) -> None:
-        self.window, self._is_new, self._grace_started_at = window, False, None
-
-    def is_stale(self, theirs: SyncWindow, gc_watermark: UnixMicros = 0) -> bool:
-        """Returns whether a peer with the sync window `theirs` is stale. `gc_watermark` is this node's."""
-        if self._is_recent(theirs):
-            return False
-        own = self._limit_to_clock(self.window)
-        return theirs.until < own.until and self._may_lack_deletes(theirs, own, gc_watermark)
-
-    def on_in_sync(self, theirs: SyncWindow, started: UnixMicros) -> None:
-        """Extends this node's sync window after a complete sync with a peer whose window is `theirs`.
+    def on_in_sync(self, peer: NodeMeta, started: UnixMicros) -> None:
+        """Records a complete sync with a peer. If they had different maps, the history of the older map goes on.
 
         `started` is this node's latest timestamp when the sync began: the peer got all of its writes up to then.
         """
         with self._lock:
-            wall = self._store.clock.wall()
-            last_sync = max(0 if self._is_new else self.window.until, min(theirs.until, wall))
-            # If neither node has synced recently, both may have missed deletes. The sync then marks this node as up to
-            # date only after it has spent the grace period (`_grace_seconds`) looking for a peer that has.
-            is_long_ago = last_sync < wall - self._recent_micros
-            if is_long_ago and self._grace_started_at is None:
-                self._grace_started_at = self._now()
-            if not is_long_ago or self._grace_period_is_over():
-                self._is_new, self._grace_started_at = False, None
-            elif not self._is_new:
+            own, theirs = (side.history for side in self._sides(peer))
+            if not (own.founded or theirs.founded):
                 return
-            since = min(since for since in (self.window.since, theirs.since, wall) if since)
-            self.window = SyncWindow(since, max(wall, self._store.clock.latest))
-            self.own_until = started
+            founded, wall = min(own.founded or NEVER, theirs.founded or NEVER), self._wall()
+            if peer.history:
+                # Two nodes of one map have just found each other not stale, so each has seen the other's deletes.
+                gaps = [self._rules.gap_of(history) for history in (own, theirs) if history.founded == founded]
+                gap = Gap(max(gap.start for gap in gaps), min(gap.end for gap in gaps))
+            else:
+                gap = min(self._rules.gap_of(own), self._rules.gap_of(theirs))
+            history = History(min(founded, wall), synced=max(wall, self._store.clock.latest))
+            self._history, self._own_until = self._with_gap(history, gap, peer), started
 
-    def _grace_period_is_over(self) -> bool:
-        return self._grace_started_at is not None and self._now() - self._grace_started_at >= self._grace_seconds
+    def _with_gap(self, history: History, gap: Gap, peer: NodeMeta) -> History:
+        """Returns a history with a gap that this node shares with a peer.
 
-    def _limit_to_clock(self, window: SyncWindow) -> SyncWindow:
-        """Returns a sync window with its end capped at this node's wall clock. An end in the future comes from a wrong
-        clock, and would make other nodes seem stale."""
-        now = self._store.clock.wall()
-        return window if window.until <= now else window._replace(until=now)
+        A release up to 0.11 forgets the gap, and would then make this node stale. So the first grace period is skipped.
+        """
+        if gap == NO_GAP:
+            return History(history.founded, history.synced)
+        start, end = gap if peer.history else self._rules.without_first_grace_period(gap)
+        return history._replace(gap_start=start, gap_end=end)
 
-    def _may_lack_deletes(self, one: SyncWindow, other: SyncWindow, gc_watermark: UnixMicros) -> bool:
-        """Returns whether the node with the sync window `one` may have missed deletes whose tombstones the node with
-        the window `other` has dropped. `gc_watermark` is that of the other node."""
-        tombstones = self._store.tombstones
-        # No tombstone is dropped before its minimum lifetime, so a peer's GC watermark beyond that age limit comes from
-        # a wrong clock.
-        gc_watermark = min(gc_watermark, self._store.clock.wall() - tombstones.min_lifetime)
-        complete_since = max(
-            other.until - tombstones.lifetime * STALE_AFTER, gc_watermark + tombstones.min_lifetime * (1 - STALE_AFTER)
+    def _reset(self, peer: NodeMeta) -> None:
+        """Drops this node's old entries, and starts a new copy of the map."""
+        store, now = self._store, self._wall()
+        seconds = (now - self._rules.last_sync(self._history)) / MICROS
+        self._bootstrap.restart()  # first, so that no client reads an empty map
+        keys_before, self._own_until = store.key_count, self.own_until
+        store.drop_before(store.clock.latest, self._own_until)
+        self._history, self._copy_began, self._reset_by = History(founded=0, synced=now), now, self._sides(peer)[1]
+        self.resets += 1
+
+        keys = max(0, keys_before - store.key_count)  # clients may write meanwhile
+        cause = (
+            f"it was out of sync for {seconds:.0f} s, so it may have missed deletes that the peer "
+            f"{peer.node_id:016x} no longer remembers"
         )
-        return 0 < other.since <= one.until < complete_since
+        log.warning(
+            "dropped the local replica", extra={"keys": keys, "because": cause, "so": "it copies the map again"}
+        )
+        when = datetime.fromtimestamp(now // MICROS, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+        self.warning = (
+            f"at {when}, the node dropped {keys} {'key' if keys == 1 else 'keys'} to copy its peers' map, because "
+            f"{cause}; see docs/runbook.md#a-pod-has-dropped-its-replica"
+        )

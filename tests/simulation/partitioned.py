@@ -1,10 +1,13 @@
 """A simulated cluster whose nodes can be disconnected, and whose time can pass."""
 
-from gossip.clock import MICROS
+import random
+
+from gossip.clock import MICROS, HybridClock
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from gossip.sync.staleness import GRACE_SECONDS
-from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_protocol, over_the_wire
+from gossip.sync.histories import GRACE_SECONDS
+from gossip.sync.peers.membership import Membership
+from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_bootstrap, make_protocol, over_the_wire
 
 TTL_SECONDS = 100
 
@@ -16,16 +19,17 @@ class Cluster:
         self.limits = limits
         self.wall = FakeWallClock()
         self.stores: list[Store] = []
+        self.bootstraps = []
         self.exchanges: list[WholeExchanges] = []
         for _ in range(nodes):
             self.add()
 
     def add(self) -> int:
         """Adds an empty node, and returns its index."""
-        store = Store(len(self.stores) + 1, limits=self.limits)
-        store.clock.wall = self.wall
+        store = Store(len(self.stores) + 1, HybridClock(self.wall), self.limits)
         self.stores.append(store)
-        self.exchanges.append(make_protocol(store, now=lambda: self.wall.now / MICROS))
+        self.bootstraps.append(make_bootstrap(Membership(list, (), random.Random(1))))
+        self.exchanges.append(make_protocol(store, bootstrap=self.bootstraps[-1]))
         return len(self.stores) - 1
 
     def pass_seconds(self, seconds: int) -> None:

@@ -13,7 +13,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
-from gossip.sync.staleness import GRACE_SECONDS, StalenessGuard
+from gossip.sync.histories import GRACE_SECONDS, HistoryRules
 from tests.support.simulator.world import Node, World, contents
 
 HISTORIES = int(os.environ.get("HISTORIES", "40"))
@@ -165,10 +165,9 @@ def test_no_deleted_key_returns(is_full_run: bool) -> None:
     assert [*returned_keys(seeds)] == []
 
 
-def test_deleted_keys_would_return_without_sync_windows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deleted_keys_would_return_without_the_staleness_guard(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that the random histories do resurrect deleted keys when the staleness guard is disabled."""
-    monkeypatch.setattr(StalenessGuard, "on_peer_window", lambda *_: False)
-    monkeypatch.setattr(StalenessGuard, "is_stale", lambda *_: False)
+    monkeypatch.setattr(HistoryRules, "is_stale", lambda *_, **__: False)
     assert len([*islice(returned_keys(range(40)), 4)]) == 4
 
 

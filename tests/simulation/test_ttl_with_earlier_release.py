@@ -27,7 +27,7 @@ class MixedCluster:
         self.new = [make_store(self.rng.getrandbits(64), wall=self.wall) for _ in range(2)]
         old = NodeOf050(release, self.rng.getrandbits(64), self.wall, StoreLimits(), self.rng)
         self.old, self.stores = old.store, [*self.new, old.store]
-        self._nodes = [*(make_protocol(store, now=lambda: self.wall.now / MICROS) for store in self.new), old]
+        self._nodes = [*(make_protocol(store) for store in self.new), old]
         for store in self.new:
             store.outbox.start(lambda: None)
 

@@ -1,5 +1,6 @@
 """A gate that holds back the traffic between nodes on loopback, so that writes are concurrent on any machine."""
 
+import math
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -7,9 +8,11 @@ from contextlib import contextmanager, suppress
 
 
 class Gate:
-    """TCP proxies that forward nothing while the gate is closed. They lose no byte. A context manager."""
+    """TCP proxies that forward nothing while the gate is closed. That loses no byte. A context manager."""
 
     def __init__(self) -> None:
+        self.max_bytes = math.inf
+        """A connection stalls at the first larger burst of bytes, as behind a wrong MTU."""
         self._is_open = threading.Event()
         self._is_open.set()
         self._listeners: list[socket.socket] = []
@@ -52,9 +55,12 @@ class Gate:
     def _forward(self, source: socket.socket, target: socket.socket) -> None:
         with suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+            is_stalled = False
             while data := source.recv(2**16):
                 self._is_open.wait()
-                target.sendall(data)
+                is_stalled |= len(data) > self.max_bytes
+                if not is_stalled:
+                    target.sendall(data)
         with suppress(OSError):
             target.shutdown(socket.SHUT_WR)
 

@@ -69,11 +69,11 @@ def main() -> None:
     del sys.argv[0]
     sys.path[0] = os.path.dirname(sys.argv[0])
     from gossip.node import Node
-    from gossip.sync.staleness import StalenessGuard
+    from gossip.sync.histories import HistoryRules
 
     if "CLOCK_STEP_FILE" in os.environ:
         # After the clock's jumps, a node would take itself for long cut off, and lose its age by copying the map anew.
-        StalenessGuard._may_lack_deletes = lambda *_: False
+        HistoryRules.is_stale = lambda *_, **__: False
     if folding := sys.modules.get("gossip.atomic.folding"):
         folding.TIGHT_FILL = 2  # a filling map would start folds while increments are measured
     start = Node.start

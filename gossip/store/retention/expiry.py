@@ -59,7 +59,7 @@ class Expiry:
     def remove_due(self, now: UnixMicros) -> None:
         """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
         keys = self.queue.take(now, LOCK_BATCH_SIZE)
-        self.expire(keys or self.tombstones.take(now, LOCK_BATCH_SIZE, self._capacity.is_restrained), now)
+        self.expire(keys or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
         self._drop_shed()
 
     def expire_early(self) -> bool:
@@ -82,6 +82,8 @@ class Expiry:
             entry = apply_expiry(old, now)
             if entry.value is None and self.tombstones.is_collectable(entry, now):
                 self.drop(key, old)
+                if not self._capacity.is_restrained:
+                    self.tombstones.note_collected(entry, now)
             elif entry is not old:
                 self._table.set(key, entry)
 

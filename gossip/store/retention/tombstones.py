@@ -191,14 +191,19 @@ class Tombstones:
                 return True
         return now >= self.legacy_until and self._by_need.is_due(now)
 
-    def take(self, now: UnixMicros, limit: int, keeps_watermark: bool) -> list[bytes]:
+    def take(self, now: UnixMicros, limit: int) -> list[bytes]:
         """Returns the keys of up to `limit` tombstones that are due for GC. The caller must drop these tombstones."""
         oldest = self._collect_until(now)
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
-        # Raise the GC watermark, from which a peer that last synced before that time learns that it is stale.
-        if found and not keeps_watermark:
-            self.gc_watermark = max(self.gc_watermark, (now - self.lifetime) // MICROS * MICROS)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
+
+    def note_collected(self, tombstone: Entry, now: UnixMicros) -> None:
+        """Raises the GC watermark over a tombstone that was dropped at the end of its lifetime, and no further.
+
+        From that, a peer learns whether it is stale. Nodes that have dropped the same tombstones have equal watermarks.
+        """
+        if (deleted := absent_since(tombstone)) <= now - self.lifetime:
+            self.gc_watermark = max(self.gc_watermark, self._clamp(deleted + MICROS - 1, now))
 
     def advance_gc_watermark(self, now: UnixMicros) -> bool:
         """Raises the GC watermark, and returns whether it rose.

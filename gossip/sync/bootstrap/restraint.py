@@ -9,13 +9,13 @@ evicts nothing and raises no watermark, but stores up to `PEER_ALLOWANCE` times 
 | a flush, by that watermark | cache entries | a peer's or a client's | ignored |
 | the GC watermark | tombstones | a peer's | ignored |
 | the pools' watermarks | tombstones | a peer's | adopted, like any entry |
-| the sync window | a stale node's map | a peer's, until it has all entries | makes no node stale |
+| the history | a stale node's map | none that makes a node stale | makes no node stale |
 | the policy's announcement | nothing | none before it is ready | adopted, like any entry |
 | clocks, `legacy_until`, newcomers | nothing | its own | adopted |
 | readiness | the map, by a rollout | *starting*, or *incomplete* | ends no copy |
 
-`may_remove` decides the last column. `copying.py` says when an *incomplete* peer, which has turned ready without the
-map, ends a copy.
+`may_remove` decides the last column for the watermarks. `copying.py` says when an *incomplete* peer, which has turned
+ready without the map, ends a copy.
 
 The restraint ends with the copy, with two exceptions for a map that exceeds this node's limits:
 
@@ -40,7 +40,7 @@ _GAUGE = re.compile(rb"^gossipcar_(\w+) ([0-9]{1,20})$", re.MULTILINE)
 
 
 def may_remove(sender: NodeMeta) -> bool:
-    """Returns whether a peer's watermarks and sync window may remove entries from this node."""
+    """Returns whether a peer's watermarks may remove entries from this node."""
     return sender.keeps_restraint or not sender.is_copying
 
 

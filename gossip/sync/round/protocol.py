@@ -52,10 +52,9 @@ class PeerProtocol:
         settings: Settings,
         rng: random.Random,
         budget: int,
-        now: Callable[[], float],
     ) -> None:
         """`budget` limits the content of each message, in bytes."""
-        self.staleness = StalenessGuard(store, bootstrap, now)
+        self.staleness = StalenessGuard(store, bootstrap)
         self._store = store
         self._bootstrap = bootstrap
         self._cluster = settings.cluster_name
@@ -80,7 +79,7 @@ class PeerProtocol:
             again = (yield from self._compare(self.opening_message(), result)) and not result.in_sync
         lacks_entries = self._store.capacity.is_restrained and result.merged.refused
         if result.peer and result.is_finished and not lacks_entries:
-            self.staleness.on_in_sync(result.peer.sync_window, started)
+            self.staleness.on_in_sync(result.peer, started)
         yield None
 
     def _send_recent_writes(self, result: SyncResult) -> Generator[Message, Message, None]:
@@ -104,7 +103,7 @@ class PeerProtocol:
         That is so if a message was truncated, unless the next comparison would only resend refused entries. It is also
         so if this node was stale: it has dropped its old entries, so the hashes that it has sent are outdated.
         """
-        progress_before = result.transferred - result.refused
+        progress_before, resets = result.transferred - result.refused, self.staleness.resets
         result.complete = truncated = False
         for _ in range(MAX_REQUESTS):
             reply = yield message
@@ -113,7 +112,8 @@ class PeerProtocol:
             result.peer = reply.sender
             result.refused_by_peer += reply.refused
             self._store.clock_repair.repair(reply.sender.time)
-            if self._merge_watermarks(reply):
+            self._merge_watermarks(reply)
+            if self.staleness.resets != resets:  # another peer's request may have caused that
                 return True
             merged, is_stale = self._merge(reply)
             result.merged += merged
@@ -137,7 +137,7 @@ class PeerProtocol:
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
         if sender.node_id != self._store.node_id and sender.fingerprint == reply.sender.fingerprint:
-            self.staleness.on_in_sync(sender.sync_window, started)
+            self.staleness.on_in_sync(sender, started)
         if self._bootstrap.phase is Phase.JOINING:  # for a peer that this node's own join can't reach
             reply.sender = reply.sender._replace(joining=True)
         return reply, merged
@@ -145,7 +145,10 @@ class PeerProtocol:
     def _answer(self, message: Message, merged: MergeResult, is_stale: bool) -> Message:
         """Returns the answer to a message whose entries are `merged`. A stale sender is told no differences."""
         writer = self._writer(message.sender.max_value_bytes)
-        if not is_stale:
+        if is_stale:
+            window = self.staleness.sync_window(for_stale_peer=True)
+            writer.message.sender = writer.message.sender._replace(sync_window=window)
+        else:
             writer.add_keys(deque(merged.changed))
             if message.sender.fingerprint != writer.message.sender.fingerprint:
                 writer.answer(message)
@@ -194,31 +197,24 @@ class PeerProtocol:
     def _merge(self, message: Message, merge: Merge | None = None) -> tuple[MergeResult, bool]:
         """Merges a message's entries. Returns the result, and whether the sender is stale."""
         sender, entries = message.sender, message.entries
-        is_stale = self.is_stale(sender)
-        if is_stale:  # its older entries may have been deleted since
-            entries = [(key, entry) for key, entry in entries if entry.stamp > sender.sync_window.until]
+        stale_since = self.staleness.stale_since(sender)
+        if stale_since:  # its older entries may have been deleted since
+            entries = [(key, entry) for key, entry in entries if entry.stamp > stale_since]
         merged = (merge or self._store.merge)(entries)
         if sender.latest_time > self._store.clock.latest:
             self._store.observe_time(sender.latest_time)
-        return merged, is_stale
+        return merged, bool(stale_since)
 
-    def is_stale(self, sender: NodeMeta) -> bool:
-        """Returns whether a peer is stale."""
-        # A peer that doesn't read the GC watermark would never learn from it that it must discard its old entries.
-        gc_watermark = self._store.tombstones.gc_watermark if compat.drops_tombstones_early(sender) else 0
-        return self.staleness.is_stale(sender.sync_window, gc_watermark)
-
-    def _merge_watermarks(self, message: Message) -> bool:
-        """Adopts a peer's watermarks. Returns whether this node was stale and dropped entries. Raises OtherCluster."""
+    def _merge_watermarks(self, message: Message) -> None:
+        """Adopts a peer's watermarks, and resets this node if it is stale. Raises OtherCluster."""
         sender = message.sender
         check_cluster(self._cluster, sender.cluster)
         eviction, gc = compat.eviction_watermark_of(sender), compat.gc_watermark_of(sender)
-        if not (counts := may_remove(sender)):
+        if not may_remove(sender):
             eviction, gc = eviction._replace(until=0), gc._replace(until=0)
         self._store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
-        was_stale = self.staleness.on_peer_window(sender.sync_window, gc.until, counts)
+        self.staleness.on_message(sender, brings_copy=bool(message.entries and not message.relay_to))
         self._store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
-        return was_stale
 
     def opening_message(self) -> Message:
         """Returns the first request of a comparison."""
@@ -260,8 +256,8 @@ class PeerProtocol:
     def _node_meta(self) -> NodeMeta:
         """Returns this node's current metadata, for the header of an outgoing message."""
         store, tombstones = self._store, self._store.tombstones
-        # Read first: if this node turns out stale meanwhile, its new window must not go out with its old entries.
-        sync_window = self.staleness.announced()
+        # Read first: if this node turns out stale meanwhile, its new history must not go out with its old entries.
+        history, sync_window = self.staleness.history, self.staleness.sync_window()
         starting = not self._bootstrap.is_ready
         return NodeMeta(
             cluster=self._cluster,
@@ -274,6 +270,7 @@ class PeerProtocol:
             starting=starting,
             keeps_restraint=starting,
             incomplete=self._bootstrap.incomplete_reason is not None,
+            history=history,
             sync_window=sync_window,
             gc_watermark=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
             eviction_watermark=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),

@@ -146,7 +146,7 @@ class Responder:
         return response
 
     def _remember(self, metadata: bytes, sender: NodeMeta) -> None:
-        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.is_stale(sender):
+        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.staleness.stale_since(sender):
             self._known_metadata[metadata] = sender, self._now() + KNOWN_METADATA_SECONDS
 
     def _count(self, received: int, merged: MergeResult) -> None:

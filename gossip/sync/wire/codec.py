@@ -31,6 +31,7 @@ from gossip.sync.wire.messages import (
     EntryDelta,
     EvictionWatermark,
     GcWatermark,
+    History,
     KeyDigest,
     KeyVersion,
     Message,
@@ -67,7 +68,8 @@ _SECTION = struct.Struct(">BI")
 # requests a full sync with it, and compares Merkle trees instead if the answer lacks the tag.
 _TAG_CHILD_HASHES, _TAG_KEY_DIGESTS, _TAG_WANTS, _TAG_ENTRIES, _TAG_RELAY_TO = 1, 2, 3, 4, 5
 _TAG_SYNC_WINDOW, _TAG_GC_WATERMARK, _TAG_EVICTION_WATERMARK, _TAG_NEWCOMERS, _TAG_NAME = 7, 8, 9, 10, 11
-_TAG_HOST, _TAG_ATOMIC, _TAG_STATS, _TAG_DELTA_SUPPORT, _TAG_DELTAS, _TAG_PADDING = 12, 13, 14, 15, 16, 255
+_TAG_HOST, _TAG_ATOMIC, _TAG_STATS, _TAG_DELTA_SUPPORT, _TAG_DELTAS, _TAG_HISTORY = 12, 13, 14, 15, 16, 17
+_TAG_PADDING = 255
 
 # Values of the `kind` field in the record of an entry.
 _VALUE, _TOMBSTONE = 0, 1
@@ -84,6 +86,7 @@ _ENTRY = struct.Struct(">QQHIHB")  # timestamp, node ID, lengths of key, value a
 _RANGE = struct.Struct(">QQQ")
 # Two times in microseconds: the fields of a `SyncWindow`, `GcWatermark` or `EvictionWatermark`, in their order.
 _TWO_TIMES = struct.Struct(">QQ")
+_HISTORY = struct.Struct(">QQQQ")  # the fields of a `History`, in their order
 _NEWCOMER = struct.Struct(">Q16s")  # node ID, IPv6 address
 _HOST = struct.Struct(">16s")  # IPv6 address
 _DELTAS = struct.Struct(">II")  # bytes of the rebuilt values, number of entries
@@ -248,6 +251,9 @@ def _encode_metadata(
         chunks += _section(_TAG_GC_WATERMARK, [_TWO_TIMES.pack(*sender.gc_watermark)])
     if sender.eviction_watermark:
         chunks += _section(_TAG_EVICTION_WATERMARK, [_TWO_TIMES.pack(*sender.eviction_watermark)])
+    if sender.history:
+        is_window = sender.history == History(*sender.sync_window)  # as in a healthy cluster; this saves 32 bytes
+        chunks += _section(_TAG_HISTORY, [] if is_window else [_HISTORY.pack(*sender.history)])
     if sender.name or sender.version:
         chunks += _section(_TAG_NAME, [f"{sender.version}\n{sender.name}".encode()])
     if sender.host:
@@ -446,7 +452,7 @@ def _decode(data: bytes) -> Message:
         supports_links=bool(header.flags & _SUPPORTS_LINKS),
     )
     sync_window = _PLACEHOLDER_SENDER.sync_window
-    gc_watermark = eviction_watermark = None
+    gc_watermark = eviction_watermark = history = None
     name = release = host = ""
     items, end = 0, _HEADER.size + header.cluster_length
     if end > len(data):
@@ -465,6 +471,8 @@ def _decode(data: bytes) -> Message:
             gc_watermark = GcWatermark(*_TWO_TIMES.unpack(data[start:end]))
         elif tag == _TAG_EVICTION_WATERMARK:
             eviction_watermark = EvictionWatermark(*_TWO_TIMES.unpack(data[start:end]))
+        elif tag == _TAG_HISTORY:
+            history = data[start:end]
         elif tag == _TAG_NAME:
             if length > _MAX_NAME_BYTES:
                 raise MalformedMessage("the name of a node is too long")
@@ -511,6 +519,7 @@ def _decode(data: bytes) -> Message:
         host=host,
         keeps_restraint=bool(header.flags & _KEEPS_RESTRAINT),
         incomplete=bool(header.flags & _INCOMPLETE),
+        history=None if history is None else History(*(_HISTORY.unpack(history) if history else sync_window)),
     )
     return message
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
+from gossip.clock import UnixMicros
 from gossip.parsing.address import Address
 from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.merge import MergeResult
@@ -205,20 +206,26 @@ class PeerIsSelf(PeerFault):
     """The address that was taken for a peer's leads back to this node."""
 
 
+class History(NamedTuple):
+    """Which map a node has, and up to when it has seen that map's deletes (`gossip.sync.staleness`)."""
+
+    founded: UnixMicros
+    """Identifies the map: when the first node that had it started. Maps that merge take the earlier time. 0 while the
+    node copies."""
+    synced: UnixMicros
+    """When the node last completed a sync; until then, when it started, or last made progress with its copy."""
+    gap_start: UnixMicros = 0
+    gap_end: UnixMicros = 0
+    """The latest gap between two syncs, of this node or of one whose entries it has; both 0 if none counts."""
+
+
 class SyncWindow(NamedTuple):
-    """The period in which a node has seen all deletes of its cluster, in microseconds since the Unix epoch.
+    """The form of a `History` that releases up to 0.11 send and read."""
 
-    Nodes compare their windows to detect a node that was disconnected for so long that it could bring deleted keys back
-    (see `gossip.sync.staleness`).
-    """
-
-    since: int
-    """Since when every delete made in the cluster has reached the node, in Unix microseconds: the time at which it
-    started, or an earlier `since` that it has adopted from a peer."""
-    until: int
-    """When the node last had the same entries as a peer, in Unix microseconds: its wall clock then, or the greatest
-    timestamp that it had seen, if that was later. 0 while a newly started node still looks for a longer-running
-    peer."""
+    since: UnixMicros
+    """Since when the node has seen all deletes. It makes no node stale whose last sync was earlier, and none with 0."""
+    until: UnixMicros
+    """When the node last completed a sync; 0 if it is new."""
 
 
 class GcWatermark(NamedTuple):
@@ -285,6 +292,8 @@ class NodeMeta(NamedTuple):
     watermarks. False up to release 0.9."""
     incomplete: bool = False
     """Whether the node has turned ready without the map of its peers. False up to release 0.9."""
+    history: History | None = None
+    """None up to release 0.11, and in acks."""
 
     @property
     def only_asks_id(self) -> bool:

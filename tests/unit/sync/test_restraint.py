@@ -12,7 +12,7 @@ from gossip.store.errors import StoreFull
 from gossip.store.table import StoreLimits
 from gossip.sync.bootstrap.restraint import MapSize, Restraint
 from gossip.sync.peers.membership import Membership
-from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, State, SyncResult, SyncWindow
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Message, NodeMeta, State, SyncResult
 from tests.support.fakes import NOON, FakeMonotonicClock, FakeWallClock, make_bootstrap, make_protocol, make_store
 
 PEER, SMALL_PEER = Address("10.0.0.2", 46747), Address("10.0.0.3", 46747)
@@ -113,15 +113,13 @@ def test_clients_cannot_fill_a_copying_node_without_a_limit() -> None:
     [
         (SESSION, {"eviction_watermark": EvictionWatermark(NOON, 0)}),
         ((b"deleted", Entry(NOON - 2 * HOUR, 2, None)), {"gc_watermark": GcWatermark(NOON - HOUR, 0)}),
-        (LARGE, {"sync_window": SyncWindow(1, NOON)}),
     ],
-    ids=["eviction", "GC", "sync window"],
+    ids=["eviction", "GC"],
 )
 def test_copying_node_of_an_earlier_release_removes_nothing(item, claim, flags, entries) -> None:
     store = make_store()
     store.merge([item])
     protocol = make_protocol(store)
-    protocol.staleness.on_peer_window(SyncWindow(1, NOON - 48 * HOUR))
     protocol.answer(Message(READY._replace(**claim, **flags)))
     store.remove_expired()
     assert store.entries == entries

@@ -18,13 +18,13 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
     EvictionWatermark,
     GcWatermark,
+    History,
     KeyDigest,
     KeyVersion,
     Message,
     NodeMeta,
     OtherCluster,
     SyncResult,
-    SyncWindow,
 )
 from tests.support.fakes import (
     NOON,
@@ -129,7 +129,7 @@ def test_message_describes_its_sender() -> None:
     assert message.opening
     described = NodeMeta("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
     assert message.sender == described._replace(
-        sync_window=SyncWindow(NOON, 0), gc_watermark=GcWatermark(0, 0), eviction_watermark=EvictionWatermark(0, 0)
+        history=History(NOON, NOON), gc_watermark=GcWatermark(0, 0), eviction_watermark=EvictionWatermark(0, 0)
     )
 
 

@@ -11,7 +11,7 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, Message, State, SyncWindow
+from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, History, Message, State
 from tests.support.fakes import NOON, make_protocol, make_store
 from tests.support.outside import FakeNetwork, sync_layer
 
@@ -109,9 +109,11 @@ def test_malformed_entries_are_refused_also_from_a_known_sender(node: Node) -> N
 def test_old_entries_of_a_stale_peer_are_ignored_however_often_they_arrive(node: Node) -> None:
     day = 24 * 3600 * MICROS
     stale = repeated_push(make_store(2), (b"deleted", Entry(NOON - 3 * day, 2, b"v")))
-    stale.sender = stale.sender._replace(sync_window=SyncWindow(NOON - 4 * day, NOON - 2 * day))
-    recent = SyncWindow(NOON - 4 * day, NOON)
-    node.answer(Message(stale.sender._replace(node_id=3, sync_window=recent)))  # this node takes the window over
+    stale.sender = stale.sender._replace(history=History(NOON - 4 * day, synced=NOON - 2 * day))
+    recent = stale.sender._replace(
+        node_id=3, fingerprint=node.store.fingerprint(), history=History(NOON - 4 * day, NOON)
+    )
+    node.answer(Message(recent))  # this node is in sync with a peer of the same map
     for _ in range(2):
         node.answer(stale)
         assert node.store.get_stored(b"deleted") is None

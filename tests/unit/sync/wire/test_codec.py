@@ -14,6 +14,7 @@ from gossip.sync.wire.messages import (
     BroadcastRange,
     EvictionWatermark,
     GcWatermark,
+    History,
     KeyDigest,
     KeyVersion,
     Message,
@@ -75,6 +76,14 @@ ENCODED = {
     "sync window": (
         Message(SENDER._replace(sync_window=SyncWindow(7, 8))),
         HEADER + section(SYNC_WINDOW, struct.pack(">2Q", 7, 8)),
+    ),
+    "history": (
+        Message(SENDER._replace(history=History(5, 8, 6, 7))),
+        HEADER + section(17, struct.pack(">4Q", 5, 8, 6, 7)),
+    ),
+    "history that the sync window tells": (
+        Message(SENDER._replace(sync_window=SyncWindow(7, 8), history=History(7, 8))),
+        HEADER + section(SYNC_WINDOW, struct.pack(">2Q", 7, 8)) + section(17, b""),
     ),
     "forgotten deletes": (
         Message(SENDER._replace(gc_watermark=GcWatermark(7, 8))),

@@ -61,7 +61,13 @@ def test_incomplete_message_is_refused_or_lacks_whole_sections(message: Message,
     part = decoded(raw[: data.draw(st.integers(0, len(raw) - 1), label="length")])
     if isinstance(part, Message):
         without_sections = message.sender._replace(
-            sync_window=SyncWindow(0, 0), gc_watermark=None, eviction_watermark=None, name="", version="", host=""
+            sync_window=SyncWindow(0, 0),
+            history=None,
+            gc_watermark=None,
+            eviction_watermark=None,
+            name="",
+            version="",
+            host="",
         )
         for here, whole, missing in zip(part.sender, message.sender, without_sections, strict=True):
             assert here in (whole, missing)
@@ -83,7 +89,7 @@ def section_starts(raw: bytes) -> list[int]:
     return starts
 
 
-@given(messages, st.integers(17, 255), st.binary(max_size=50), st.data())
+@given(messages, st.integers(18, 255), st.binary(max_size=50), st.data())
 def test_unknown_section_is_skipped_anywhere(message: Message, tag: int, content: bytes, data: st.DataObject) -> None:
     raw = codec.encode(message)
     at = data.draw(st.sampled_from(section_starts(raw)), label="place")
