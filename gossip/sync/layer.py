@@ -49,8 +49,10 @@ class SyncLayer:
 
         is_strict = settings.bootstrap_policy == "strict"
         restraint = Restraint(store, network.ask_map_size)
-        renames = RenameGuard(settings, peers, network.ask_foreign_map, now)
-        bootstrap = Bootstrap(peers, discoveries, now, threads, on_copied, is_strict, restraint, renames)
+        self.pauses = PauseDetector(lambda seconds: self.catch_up.on_pause(seconds), now, context.clock.wall, threads)
+        running_time = self.pauses.running_time  # a paused node asks nobody, so its peers' time must not run out
+        renames = RenameGuard(settings, peers, discoveries, network.ask_foreign_map, running_time)
+        bootstrap = Bootstrap(peers, discoveries, running_time, threads, on_copied, is_strict, restraint, renames)
         self.bootstrap = bootstrap
 
         self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget)
@@ -65,7 +67,6 @@ class SyncLayer:
             store, initiator, client, bootstrap, rounds, replicator.in_bulk_load, interval, rng, threads
         )
         self.catch_up = CatchUp(initiator, peers, bootstrap, rng, now, threads)
-        self.pauses = PauseDetector(self.catch_up.on_pause, now, context.clock.wall, threads)
         self.handover = Handover(store, initiator, peers, interval, now, threads)
 
     def _discovery_fails(self) -> bool:

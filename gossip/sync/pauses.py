@@ -16,7 +16,7 @@ import queue
 import threading
 from collections.abc import Callable
 
-from gossip.clock import MICROS
+from gossip.clock import MICROS, MonotonicSeconds
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.threads import SYSTEM_THREADS, Daemon, Threads
 
@@ -58,6 +58,8 @@ class PauseDetector(Daemon):
         self._due = self._wall_due = -math.inf
         """The earliest time at which the method `check` again stores the clock readings whose gaps reveal a pause: on
         the monotonic clock (seconds) and on the wall clock (microseconds)."""
+        self._paused = 0.0, math.inf
+        """The total seconds of all pauses, and the time of the last heartbeat. It is a pair, to be read at once."""
         self._wake_ups = threads.new_queue()
         """Ends the heartbeat thread's sleep at a stop."""
         super().__init__("pause-detector", self._run, lambda: self._wake_ups.put(None), threads)
@@ -70,7 +72,7 @@ class PauseDetector(Daemon):
         with self._lock:
             now, wall = self._now(), self._wall()
             gap = max(now - self._last_monotonic, (wall - self._last_wall) / MICROS)
-            self._last_monotonic, self._last_wall = now, wall
+            self._last_monotonic, self._last_wall, self._paused = now, wall, (self._paused_seconds(now), now)
             if gap > MIN_PAUSE_SECONDS and not self._stopping.is_set():
                 try:
                     self._on_pause(gap)
@@ -80,6 +82,15 @@ class PauseDetector(Daemon):
             # Set last: while these times are in the past, other threads miss the early return above and wait for the
             # lock, so none goes on before `on_pause` has returned.
             self._due, self._wall_due = now + _RECORD_SECONDS, wall + _RECORD_SECONDS * MICROS
+
+    def running_time(self) -> MonotonicSeconds:
+        """Returns the time on a monotonic clock that stands still during pauses, even before they are reported."""
+        now = self._now()
+        return now - self._paused_seconds(now)
+
+    def _paused_seconds(self, now: MonotonicSeconds) -> float:
+        earlier, last_heartbeat = self._paused
+        return earlier if self._stopping.is_set() else earlier + max(0.0, now - last_heartbeat - MIN_PAUSE_SECONDS)
 
     def _run(self) -> None:
         while not self._stopping.is_set():

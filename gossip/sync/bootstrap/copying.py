@@ -6,8 +6,12 @@ not have found all peers, because this one has the cluster's map. `verdicts.py` 
 An *incomplete* peer has itself started without the map. It ends the copy only once each other address has been asked,
 and, with the strict policy, none has lately given a sign of a map.
 
-Invariant: time limits count from the latest *progress*: the map has grown by `PROGRESS_BYTES`, or, with the strict
-policy, there was a sign of a map, or discovery couldn't tell whether peers exist.
+Invariants:
+
+- Time limits count from the latest *progress*: the map has grown by `PROGRESS_BYTES`, or, with the strict policy, there
+  was a sign of a map, or discovery couldn't tell whether peers exist.
+- No verdict is final: a pod that had no node or no map may have got the map from a peer that has gone since. So before
+  a strict node gives up, it asks such addresses again.
 """
 
 import math
@@ -39,6 +43,9 @@ that sends only an occasional key can't keep this node waiting."""
 LEAVING_CALLER_SECONDS = 5.0
 """Seconds for which the request of a leaving peer is a sign of a map. Such a peer calls each second until it exits."""
 
+FRESH_VERDICT_SECONDS = 2.0
+"""A strict node doesn't give up on the strength of an older verdict that an address has no node or no map."""
+
 _LIMIT_OF_REFUSAL = {"future": "MAX_CLOCK_SKEW", "large": "the release", "full": "MAX_STORE_BYTES"}
 """The setting or property to compare on both nodes, by the reason for which the store refuses a peer's entry."""
 
@@ -68,6 +75,8 @@ class Copy:
         """The verdict from the latest sync with each address. For any other address, `_finding` derives one from the
         membership table."""
         self._asked_at: dict[Address, MonotonicSeconds] = {}
+        self._last_checks: set[Address] | None = None
+        """The addresses that are still to be asked again; None until the time limit has passed."""
         self._source: Address | None = None
         """The last ready peer that has sent entries, and may have more."""
         self._signs: dict[Address | None, MonotonicSeconds] = {}
@@ -112,11 +121,15 @@ class Copy:
 
         Healthy peers come first. The others take turns, so that no verdict stays outdated.
         """
+        if self._last_checks:
+            return min(self._last_checks)
         peers = [at for at in self._peers.best_first() if is_worth_asking(self._finding(at).verdict, self._strict)]
         return min(peers, key=self._turn, default=None)
 
     def has_failed(self, address: Address) -> bool:
         """Returns whether the latest sync with an address has failed, is stuck, or has brought an incomplete map."""
+        if address in (self._last_checks or ()):
+            return False
         verdict, cause = self._finding(address)
         return self._peers.failed_recently(address) or bool(cause) or verdict is Verdict.INCOMPLETE
 
@@ -156,6 +169,22 @@ class Copy:
     def restart_timer(self) -> None:
         """Makes the time limits count from now."""
         self._last_progress = self._now()
+
+    def may_give_up(self, wait: Wait) -> bool:
+        """Returns whether the wait has passed, and then each address with an outdated verdict was asked again."""
+        if self.idle_seconds < wait.seconds:
+            self._last_checks = None
+            return False
+        fresh_from = self._now() - FRESH_VERDICT_SECONDS
+        outdated = {
+            address
+            for address in self._peers.known()
+            if self._strict
+            and self._asked_at.get(address, math.inf) < fresh_from
+            and self._finding(address).verdict in (Verdict.DEAD, Verdict.NO_MAP)
+        }
+        self._last_checks = outdated if self._last_checks is None else self._last_checks & outdated
+        return not self._last_checks
 
     def on_entries(self, address: Address, peer: NodeMeta, size: int) -> bool:
         """Records that a peer has sent entries, after which the map has `size` bytes. Returns whether it has grown by
@@ -209,6 +238,8 @@ class Copy:
             self._signs.pop(address, None)
         elif self._findings.get(address) != Finding(Verdict.NO_MAP):
             self._record(address, None)
+        else:
+            self._asked_at[address] = self._now()
 
     def on_size(self, address: Address, fits: bool) -> None:
         """Records whether this node can hold a peer's map."""

@@ -97,7 +97,7 @@ class Join:
     def awaits_peers(self) -> str | None:
         """Returns why the node must still join peers or sync with them; None if it is done, or out of time."""
         if self._now() < self._deadline and (self.next_peer() or self.unjoined_peers() or self._awaits_callers()):
-            return f"{COPIED}, and is joining its peers"
+            return f"{COPIED}, and is joining its peers" if self._sources.ready else "this node is joining its peers"
         return None
 
     def unjoined_peers(self) -> list[Address]:

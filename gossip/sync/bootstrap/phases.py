@@ -172,7 +172,7 @@ class Bootstrap:
         if self._copy.blind_reason():
             self._copy.restart_timer()  # so that the peers have their time once discovery finds them
         wait = self._copy.wait()
-        if self._copy.idle_seconds < wait.seconds:
+        if not self._copy.may_give_up(wait):
             self.not_ready_reason = wait.reason
         else:
             self._copy.give_up(has_waited=wait.seconds > 0)

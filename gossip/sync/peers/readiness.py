@@ -57,7 +57,7 @@ class ForeignMap(NamedTuple):
 
     exists: bool
     pod: str = ""
-    """The name of the node's pod. Release 0.10 doesn't tell it."""
+    """The name of the pod of another cluster's node, also while that node starts. Release 0.10 doesn't tell it."""
     peers: Sequence[str] = ()
     """Without `pod`: the names of the node's peers."""
 
@@ -103,10 +103,9 @@ def _ask_foreign_map(get: Get, address: Address, own_cluster: str) -> ForeignMap
     for_its_cluster, _ = _ask(get, address, cluster=None, timeout=_FOREIGN_TIMEOUT_SECONDS)
     if Readiness.UNKNOWN in (for_this_cluster, for_its_cluster):
         return None
-    if for_this_cluster is not Readiness.OTHER_CLUSTER or for_its_cluster is not Readiness.HAS_MAP:
-        return ForeignMap(exists=False)
-    if pod:
-        return ForeignMap(exists=True, pod=pod)
+    exists = for_this_cluster is Readiness.OTHER_CLUSTER and for_its_cluster is Readiness.HAS_MAP
+    if pod or not exists:
+        return ForeignMap(exists, pod)
     head, body = get(address, "/peers", _FOREIGN_TIMEOUT_SECONDS, MESSAGE_BUDGET, "")
     return ForeignMap(exists=True, peers=_PEER_NAME.findall(body.decode())) if head.status == 200 else None
 

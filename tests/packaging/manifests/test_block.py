@@ -62,6 +62,7 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
         "WAIT_FOR_SUCCESSOR": "on",
         "BOOTSTRAP_POLICY": "strict",
         "PEER_SECRET_FILE": "/etc/gossipcar/secret",
+        "MY_POD_NAME": "pod-1",  # with `hostname:` or in the host network, the host name is another
         "SERVICE_DNS_NAME": "shop-peers.shop.svc",
         "CLUSTER_NAME": "shop/shop-peers",
     }

@@ -30,6 +30,16 @@ def test_pause_is_reported_once() -> None:
     assert process.pauses == [6, 1.5]
 
 
+def test_running_time_stands_still_during_a_pause_even_before_it_is_reported() -> None:
+    process = Process()
+    process.check_after(0.5)
+    process.clock.now += 60
+    before_report = process.detector.running_time()
+    process.check_after(0)
+    process.check_after(0.5)
+    assert (before_report, process.detector.running_time()) == pytest.approx((1001.3, 1001.8))
+
+
 def test_slow_event_loop_without_the_heartbeat_thread_is_no_pause() -> None:
     process = Process()
     for seconds in (0.125, 0.5, 0.75, 0.125) * 10:

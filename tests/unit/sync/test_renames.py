@@ -1,6 +1,7 @@
 """A strict pod with a secret waits while a pod of its workload has a map under another cluster name."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,16 +15,19 @@ from tests.support.fakes import FakeMonotonicClock, make_bootstrap
 
 OLD = Address("10.0.0.2", 46747)
 SIBLING = ForeignMap(exists=True, pod="shop-0")
+STARTING_SIBLING = ForeignMap(exists=False, pod="shop-0")
 SETTINGS = {"MY_POD_NAME": "shop-2", "BOOTSTRAP_POLICY": "strict", "PEER_SECRET_FILE": "secret"}
 
 
 class NewPod:
     """A pod whose only peer has answered its sync as a node of another cluster."""
 
-    def __init__(self, **changes):
+    def __init__(self, discoveries=(), **changes):
         self.clock = FakeMonotonicClock()
         self.peers = Membership(lambda: [OLD], (), random.Random(1), self.clock)
-        guard = RenameGuard(load_settings({}, SETTINGS | changes), self.peers, lambda _: self._answer, self.clock)
+        guard = RenameGuard(
+            load_settings({}, SETTINGS | changes), self.peers, discoveries, lambda _: self._answer, self.clock
+        )
         self.bootstrap = make_bootstrap(self.peers, now=self.clock, strict=True, renames=guard)
         self.peers.failed(OLD, OtherCluster.state)
         self.bootstrap.advance()
@@ -46,12 +50,27 @@ def test_pod_waits_until_the_sibling_has_gone_and_then_warns():
     assert pod.bootstrap.incomplete_reason == "the peer at 10.0.0.2:46747 had the map under another CLUSTER_NAME"
 
 
+def test_wait_goes_on_while_the_successor_copies_the_map():
+    pod = NewPod()
+    assert [pod.waits(SIBLING), pod.waits(STARTING_SIBLING, 39), pod.waits(SIBLING, 100)] == [True, True, True]
+    assert [pod.waits(STARTING_SIBLING, 39), pod.waits(STARTING_SIBLING)] == [True, False]
+
+
+def test_wait_goes_on_while_dns_may_hide_the_successor():
+    dns = SimpleNamespace(addresses=[OLD])
+    pod = NewPod([dns], SERVICE_DNS_NAME="shop-peers")
+    assert [pod.waits(SIBLING), pod.waits(ForeignMap(exists=False), 30)] == [True, True]
+    dns.addresses = []
+    assert not pod.waits(ForeignMap(exists=False))
+
+
 @pytest.mark.parametrize(
     ("changes", "answer"),
     [
         ({}, ForeignMap(exists=True, pod="blog-0")),
         ({}, ForeignMap(exists=True, peers=["blog-0"])),
         ({}, ForeignMap(exists=False)),
+        ({}, STARTING_SIBLING),
         ({"MY_POD_NAME": "shop-0"}, SIBLING),
         ({"MY_POD_NAME": "laptop"}, ForeignMap(exists=True, pod="desktop")),
         ({"BOOTSTRAP_POLICY": "best-effort"}, SIBLING),

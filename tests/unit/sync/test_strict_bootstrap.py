@@ -54,8 +54,12 @@ class Case:
         self.bootstrap.on_failure(address, fault, says)
 
     def reason_after(self, seconds: float) -> str | None:
+        """Lets time pass. A dead address that the node asks again refuses again."""
         self.clock.now += seconds
         self.bootstrap.advance()
+        while (address := self.bootstrap.next_peer()) and self.peers[address].state is PeerDead.state:
+            self.fail(address, PeerDead)
+            self.bootstrap.advance()
         return self.bootstrap.not_ready_reason
 
 
@@ -66,6 +70,17 @@ def test_single_replica_waits_until_dns_lists_it() -> None:
     assert case.reason_after(3600).startswith("peers has no addresses")
     case.dns_lists(OWN)
     assert case.reason_after(0) is None
+
+
+def test_dead_address_is_asked_again_before_the_node_starts_without_the_map() -> None:
+    case = Case()
+    case.dns_lists(OWN, A)
+    case.fail(A, PeerDead)
+    case.clock.now += 11
+    case.bootstrap.advance()
+    assert (case.bootstrap.is_ready, case.bootstrap.next_peer()) == (False, A)
+    case.fail(A, PeerTimedOut, says=Readiness.HAS_MAP)
+    assert case.reason_after(3600).startswith("this node can't copy the map of the peer at 10.0.0.2")
 
 
 def test_addresses_that_drop_packets_get_40_seconds_from_the_return_of_dns() -> None:
@@ -107,7 +122,9 @@ def test_larger_group_of_new_nodes_starts_first() -> None:
     case.fail(A, SignatureRejected, Readiness.STARTING)
     case.bootstrap.on_sync(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
     assert case.reason_after(4).startswith("the peer at 10.0.0.2:46747 refuses this node")
-    assert case.reason_after(2) == "this node has copied the map, and is joining its peers"
+    assert (case.reason_after(2) is None, case.bootstrap.next_peer()) == (False, B)
+    case.bootstrap.on_sync(B, SyncResult(IN_SYNC.peer._replace(starting=True), in_sync=True))
+    assert case.reason_after(0) == "this node is joining its peers"
 
 
 @pytest.mark.parametrize(
