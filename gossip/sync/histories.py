@@ -66,9 +66,9 @@ class HistoryRules:
         """Returns a gap as if it had ended so long ago that its nodes can't turn out stale for it."""
         return gap._replace(end=min(gap.end, self._wall() - self.grace_micros))
 
-    def is_recent(self, history: History) -> bool:
-        """Returns whether a node's last sync is recent, so that no peer can make it stale."""
-        return self.last_sync(history) >= self._wall() - self._recent_micros
+    def is_recent(self, time: UnixMicros) -> bool:
+        """Returns whether a sync at this time is recent, so that no peer can make its node stale."""
+        return time >= self._wall() - self._recent_micros
 
     def is_stale(self, one: Side, other: Side, by_last_sync_alone: bool) -> bool:
         """Returns whether `one` is stale compared with `other`. This never holds both ways.

@@ -40,6 +40,10 @@ from gossip.sync.wire.messages import History, NodeMeta, SyncWindow
 log = logging.getLogger("gossipcar.gossip")
 
 
+def _with_gap(history: History, gap: Gap) -> History:
+    return History(history.founded, history.synced, *(() if gap == NO_GAP else gap))
+
+
 class StalenessGuard:
     """Keeps this node's history, and decides whether this node or a peer is stale. Safe to use from any thread."""
 
@@ -93,7 +97,7 @@ class StalenessGuard:
     def stale_since(self, peer: NodeMeta) -> UnixMicros | None:
         """Returns the last sync of a peer that is stale; None if it is not."""
         history = compat.history_of(peer)
-        if self._rules.is_recent(history) or not (peer.history or history.founded):
+        if self._rules.is_recent(self._rules.last_sync(history)) or not (peer.history or history.founded):
             return None
         own, theirs = self._sides(peer)
         if self._reset_by and not own.history.founded and self._wall() < self._copy_began + self._rules.grace_micros:
@@ -117,7 +121,7 @@ class StalenessGuard:
 
         Call it before the message is merged. `brings_copy` says whether it is part of a sync, and has entries.
         """
-        if self.history.founded and self._rules.is_recent(self._history):
+        if self.history.founded and self._rules.is_recent(self._rules.last_sync(self._history)):
             return  # almost every message takes this path
         with self._lock:
             # After a pause, the peer may only be ahead with its sweep. The fingerprint sweeps here, so ask again.
@@ -127,7 +131,7 @@ class StalenessGuard:
                 # A copy that makes progress counts as a sync, or a slow one would start again and again.
                 own, theirs = self._history._replace(synced=self._wall()), self._sides(peer)[1].history
                 starts, ends = zip(self._rules.gap_of(own), self._rules.gap_of(theirs), strict=True)
-                self._history = self._with_gap(own, Gap(min(starts), max(ends)), peer)
+                self._history = _with_gap(own, self._shared(Gap(min(starts), max(ends)), peer))
 
     def on_in_sync(self, peer: NodeMeta, started: UnixMicros) -> None:
         """Records a complete sync with a peer. If they had different maps, the history of the older map goes on.
@@ -139,24 +143,24 @@ class StalenessGuard:
             if not (own.founded or theirs.founded):
                 return
             founded, wall = min(own.founded or NEVER, theirs.founded or NEVER), self._wall()
-            if peer.history:
+            history = History(min(founded, wall), synced=max(wall, self._store.clock.latest))
+            if own.founded and not self._rules.is_recent(peer.time):
+                # The message has waited, as through a pause of this node. It says nothing of the peer's later deletes.
+                gap = self._rules.gap_of(own)
+            elif peer.history:
                 # Two nodes of one map have just found each other not stale, so each has seen the other's deletes.
                 gaps = [self._rules.gap_of(history) for history in (own, theirs) if history.founded == founded]
                 gap = Gap(max(gap.start for gap in gaps), min(gap.end for gap in gaps))
             else:
-                gap = min(self._rules.gap_of(own), self._rules.gap_of(theirs))
-            history = History(min(founded, wall), synced=max(wall, self._store.clock.latest))
-            self._history, self._own_until = self._with_gap(history, gap, peer), started
+                gap = self._shared(min(self._rules.gap_of(own), self._rules.gap_of(theirs)), peer)
+            self._history, self._own_until = _with_gap(history, gap), started
 
-    def _with_gap(self, history: History, gap: Gap, peer: NodeMeta) -> History:
-        """Returns a history with a gap that this node shares with a peer.
+    def _shared(self, gap: Gap, peer: NodeMeta) -> Gap:
+        """Returns the form of a gap that this node shares with a peer.
 
         A release up to 0.11 forgets the gap, and would then make this node stale. So the first grace period is skipped.
         """
-        if gap == NO_GAP:
-            return History(history.founded, history.synced)
-        start, end = gap if peer.history else self._rules.without_first_grace_period(gap)
-        return history._replace(gap_start=start, gap_end=end)
+        return gap if peer.history else self._rules.without_first_grace_period(gap)
 
     def _reset(self, peer: NodeMeta) -> None:
         """Drops this node's old entries, and starts a new copy of the map."""
