@@ -260,7 +260,8 @@ class Checks:
         listed, name = sidecar.listed_pods, sidecar.settings.cluster_name
         asked = (other for _, one, other in self._requests if one is sidecar and other.settings.cluster_name == name)
         looks_current = {pod.host for pod in listed} & {other.pod.host for other in (sidecar, *asked)}
-        if looks_current and sidecar.pod not in listed and holder.pod not in listed:
+        is_older_than_sidecar = sidecar.pod not in listed or sidecar.pod.restarts > 1
+        if looks_current and is_older_than_sidecar and holder.pod not in listed:
             return False
         here, there = sidecar.pod.machine, holder.pod.machine
         return here is there or max(here.silent_until, there.silent_until) < self._truths[sidecar].copy.began_monotonic
