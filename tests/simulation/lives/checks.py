@@ -32,6 +32,8 @@ class _Copy:
     """How many maps had been founded when it began."""
     heard: dict = field(default_factory=dict)
     """A vector clock: for each sidecar, up to when a chain of complete syncs has brought all its writes."""
+    noticed: dict = field(default_factory=dict)
+    """`heard` as of the last sync that it began. Guarantees, "Network partitions": it may overlook the others."""
     may_have_heard: dict = field(default_factory=dict)
     """Like `heard`, from any requests between sidecars with equal values. A node may count some of those as syncs."""
     sources: dict = field(default_factory=dict)
@@ -177,7 +179,7 @@ class Checks:
         one.answered_at[responder.pod.host] = responder
         if result.is_finished:
             answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
-            one.copy.heard = _latest(one.copy.heard, answered)
+            one.copy.heard = one.copy.noticed = _latest(one.copy.heard, answered)
         if not result.in_sync:
             return
         other.copy.heard, one.unsynced, other.unsynced = _latest(other.copy.heard, answered), set(), set()
@@ -191,8 +193,8 @@ class Checks:
 
     def _check_drop(self, sidecar, was_ready):
         truth, peer = self._truths[sidecar], sidecar.peer
-        had_same_map = any(other in truth.copy.heard for other in self._may_have_heard(peer))
-        if had_same_map and self._may_have_missed_delete(self._heard_by(sidecar), peer):
+        had_same_map = (truth.copy.heard | truth.copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
+        if had_same_map and self._may_have_missed_delete(truth.copy.noticed | {sidecar: self._timeline.age}, peer):
             return
         if was_ready:
             has_keys = any(keys & self.values_of(peer) for keys in self.maps if keys & truth.lost) or not truth.lost
