@@ -193,7 +193,8 @@ class Checks:
 
     def _check_drop(self, sidecar, was_ready):
         truth, peer = self._truths[sidecar], sidecar.peer
-        had_same_map = (truth.copy.heard | truth.copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
+        have_synced = (truth.copy.heard | truth.copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
+        had_same_map = have_synced or any(self.maps[number - 1] & truth.lost for number in self.maps_of(peer))
         if had_same_map and self._may_have_missed_delete(truth.copy.noticed | {sidecar: self._timeline.age}, peer):
             return
         if was_ready:
