@@ -19,6 +19,7 @@ SUBCOMMANDS = {
     "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",
     "deltas": "CPU and traffic of a change to a hash, set or sorted set, by its size",
     "compare": "CPU per operation, or of each Redis command, relative to another git revision or folder",
+    "saturation": "throughput of a node that HTTP clients saturate, and the latency of its acks and health checks",
     "scale": "latency, CPU and new connections of a write that waits for many nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
     "replication-lag": "time until a write is on all nodes, for single writes and under load",

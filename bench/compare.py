@@ -67,6 +67,7 @@ ROWS = [
     Row("HTTP PUT, 100 per second", workloads.http_put, interval=0.01),
     Row("HTTP PUT with wait=all", workloads.http_waiting_put),
     Row("HTTP PUT, 8 nodes, 80 per second", workloads.http_put, interval=0.0125, nodes=8),
+    Row("HTTP PUT, 16 nodes, 160 per second", workloads.http_put, interval=1 / 160, nodes=16),
     Row("SETEX, 8 clients", workloads.redis_setex, clients=8),
     Row("SET NX, 8 clients", workloads.redis_set_nx, clients=8),
 ]

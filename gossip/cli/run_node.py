@@ -31,7 +31,7 @@ from gossip.container.allocator import configure_allocator
 from gossip.frontends.limits import files_needed
 from gossip.net.limits import raise_open_files_limit
 from gossip.net.listen import PortUnavailable
-from gossip.net.server import Server
+from gossip.net.listener import Listener
 from gossip.node import Node, open_node
 from gossip.observability import logs
 from gossip.observability.output import LineWriter
@@ -262,7 +262,7 @@ def _print(lines: str) -> bool:
     return output.close()
 
 
-def _urls(servers: Sequence[Server], scheme: str) -> str:
+def _urls(servers: Sequence[Listener], scheme: str) -> str:
     """Returns the URLs at which `servers` listen, joined by "and", for the startup message."""
     urls = []
     for server in servers:

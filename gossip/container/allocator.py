@@ -8,7 +8,7 @@ from functools import cache
 
 MAX_ARENAS = 2
 """Number of heaps that all threads share. By default, glibc gives threads up to eight heaps per core, and memory that
-is freed in one heap can't be used in another. Each worker thread would then keep the memory of its largest request."""
+is freed in one heap can't be used in another. Each thread would then keep the memory of its largest request."""
 
 MMAP_BYTES = 2 * 2**20
 """Size from which a block gets pages of its own, which are returned when it is freed. By default, glibc raises this

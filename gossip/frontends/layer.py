@@ -10,6 +10,7 @@ from gossip.config.settings import FALLBACK_CLIENT_PORT
 from gossip.context import Context
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port
+from gossip.frontends.connection.server import CommandServer, ConnectionClass
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.negotiation import with_json_errors
@@ -19,16 +20,17 @@ from gossip.frontends.http.router import Router
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, PORT_OF_PATH, bind_client_route
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM_MESSAGES
-from gossip.frontends.limits import PEER_LIMITS, client_limits, command_port_limits
-from gossip.frontends.peer.connection import PeerPortConnection
+from gossip.frontends.limits import PEER_LIMITS, client_limits, command_port_limits, spare_threads
 from gossip.frontends.peer.exchange import PEER_ROUTES, PeerServices
+from gossip.frontends.peer.handler import PeerHandler
 from gossip.keyspace.layer import KeyspaceLayer
-from gossip.net.http.connection import HttpConnection, LoggedConnection
+from gossip.net.http.connection import ServerTls
 from gossip.net.http.server import HttpServer
 from gossip.net.http.streaming import Streamer
+from gossip.net.http.turnstile import Turnstile
 from gossip.net.listen import open_servers
-from gossip.net.server import ConnectionClass, Server
-from gossip.net.tls import ServerTls
+from gossip.net.listener import Listener
+from gossip.net.thread_pool import ThreadPool
 from gossip.observability import near_limit
 from gossip.security.credentials import Credentials
 from gossip.store.layer import StoreLayer
@@ -53,8 +55,9 @@ class PortLayer:
         self._credentials = credentials
         self._before_serving = sync.pauses.check
         self._router = partial(Router, ignored_input=ignored_input, port_of_path=PORT_OF_PATH)
+        self._client_threads = ThreadPool("client", lambda: spare_threads(sync.peers.size()))
         self._memory = ClientMemory(context.metrics.evicted_clients)
-        self.servers: dict[str, Sequence[Server]] = dict.fromkeys(
+        self.servers: dict[str, Sequence[Listener]] = dict.fromkeys(
             ("clients", "memcached", "redis", "peers", "health"), ()
         )
         """By port, one server for each address. They start in this order, so that health checks are answered last."""
@@ -118,7 +121,9 @@ class PortLayer:
             shapes=router.shapes,
             limits=client_limits(settings),
             requests=self.services.metrics.requests,
-            connection_class=LoggedConnection if settings.access_log else HttpConnection,
+            logs_access=bool(settings.access_log),
+            turnstile=Turnstile(),
+            threads=self._client_threads,
             before_serving=self._before_serving,
         )
         host, lenient = settings.client_host, "client_host" not in settings.explicit
@@ -130,10 +135,11 @@ class PortLayer:
         settings, metrics, tokens = self._settings, self.services.metrics, self._credentials.tokens
         port = Port(protocol, self.services, self._memory, tokens, WaitSetting.parse(wait), bool(settings.access_log))
         make = partial(
-            Server,
+            CommandServer,
             limits=command_port_limits(settings),
             requests=metrics.redis_commands if protocol == "redis" else metrics.commands,
             connection_class=of(port),
+            threads=self._client_threads,
             before_serving=self._before_serving,
         )
         lenient, budgets = "client_host" not in settings.explicit, self.servers["clients"][0].memory_budgets
@@ -146,9 +152,7 @@ class PortLayer:
         settings, services, certificates = self._settings, self.peer_services, self._credentials.certificates
         tls = ServerTls(certificates.server, partial(services.faults.report, TlsFailed.kind)) if certificates else None
         server = partial(HttpServer, limits=PEER_LIMITS, before_serving=self._before_serving)
-        make = partial(
-            server, route=self.peer_router(), tls=tls, connection_class=partial(PeerPortConnection, services)
-        )
+        make = partial(server, route=self.peer_router(), tls=tls, handler_class=partial(PeerHandler, services))
         self.servers["peers"] = open_servers(settings.peer_host, settings.peer_port, make, name="PEER_PORT")
         if settings.opens_health_port:
             make = partial(server, route=self._router([route.bind(self.status) for route in HEALTH_ROUTES]))

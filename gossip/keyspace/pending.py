@@ -1,4 +1,4 @@
-"""The outcome of a command that waits for the peers without a thread: for a reservation, for acks, or for both."""
+"""The outcome of a command that waits for the peers: for a reservation, for acks, or for both."""
 
 import threading
 import time
@@ -8,10 +8,8 @@ from typing import Any, Generic, TypeVar
 
 from gossip.atomic.job import Job
 from gossip.atomic.scheduler import Scheduler
-from gossip.clock import MonotonicSeconds
 from gossip.keyspace.ack_waits import AckWaits
 from gossip.keyspace.effect import Traits
-from gossip.keyspace.write_record import MAX_WAIT_SECONDS
 from gossip.net.blocking import require_worker
 from gossip.sync.push.acks import Acks
 
@@ -37,8 +35,8 @@ class Pending(ABC, Generic[T]):
     _steps: tuple[Callable[[Any], Any], ...] = ()
 
     @abstractmethod
-    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
-        """Begins the wait, and returns its deadline. `on_done` is called on another thread if it ends earlier."""
+    def start(self) -> None:
+        """Begins the wait. Returns at once."""
 
     @property
     @abstractmethod
@@ -92,10 +90,8 @@ class PendingJob(Pending[T]):
         """Notes the acks of the command's writes, and whether it has run with its keys reserved."""
         self.acks, self.has_reserved = acks, has_reserved
 
-    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
-        self.job.on_done = on_done
+    def start(self) -> None:
         self._scheduler.submit([self.job])
-        return time.monotonic() + MAX_WAIT_SECONDS
 
     @property
     def is_done(self) -> bool:
@@ -120,9 +116,8 @@ class PendingAcks(Pending[T]):
         self._waits = waits
         self._report = report
 
-    def start(self, on_done: Callable[[], object] | None = None) -> MonotonicSeconds:
-        self._waits.send(on_done)
-        return time.monotonic() if self._waits.unsent_writes else self._waits.deadline  # only `result` sends batches
+    def start(self) -> None:
+        self._waits.send()
 
     @property
     def is_done(self) -> bool:

@@ -1,1 +1,1 @@
-"""The protocol-independent TCP server: listening sockets, the event loop, worker threads, TLS and resource limits."""
+"""What all ports share: listening sockets, limits and threads. `http/` has the HTTP server."""

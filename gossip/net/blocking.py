@@ -1,10 +1,11 @@
-"""The one way for a request to leave an event loop: `require_worker`.
+"""The one way for a Redis or memcached command to leave its event loop: `require_worker`.
 
-An event loop tries each request itself, because a switch to a worker thread takes longer than most requests. Code that
+An event loop tries each command itself, because a switch to a worker thread takes longer than most commands. Code that
 is about to wait, or to take more than about a millisecond, calls `require_worker` first. On an event loop this ends the
-attempt, and the connection runs the request again from its start on a worker thread.
+attempt, and the connection runs the command again from its start on a worker thread. An HTTP request has a thread of
+its own, and just goes on.
 
-Invariant: a request calls `require_worker` before it has changed anything.
+Invariant: a command calls `require_worker` before it has changed anything.
 """
 
 import threading
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from gossip.net.errors import NeedsThread
+from gossip.net.wake_ups import send_wake_ups
 
 
 class _ThreadState(threading.local):
@@ -27,9 +29,10 @@ def may_block() -> bool:
 
 
 def require_worker() -> None:
-    """Raises NeedsThread unless the calling thread may block."""
+    """Raises NeedsThread unless the calling thread may block. If it may, it sends its deferred wake-ups."""
     if not _thread.may_block:
         raise NeedsThread
+    send_wake_ups()
 
 
 @contextmanager

@@ -10,17 +10,20 @@ clients (`Limits.queues_clients`) takes these steps, each only if the one before
 4. If no connection has ended by itself for `Limits.request_seconds`, it rejects new clients.
 
 A server that doesn't queue rejects at once. If it has no idle timeout, it tries step 3 first.
+
+An HTTP server whose threads are exhausted (`gossip.net.thread_pool`) is at its limit, too, and queues clients.
 """
 
+import logging
 import math
 import socket
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum, auto
+from typing import Protocol, TypeVar
 
 from gossip.clock import MonotonicSeconds
-from gossip.net.connection import ClientConnection
 from gossip.net.limits import Limits
 from gossip.net.polling import MAX_SOCKETS
 
@@ -34,6 +37,8 @@ _MIN_IDLE_SECONDS = 1.0
 """Idle seconds before a connection may be evicted. A connection in use is likely to have its next request
 in flight."""
 
+log = logging.getLogger("gossipcar.serving")
+
 
 class AcceptDecision(Enum):
     """A server's decision about the next client in its listen backlog."""
@@ -45,8 +50,28 @@ class AcceptDecision(Enum):
     REJECT = auto()
 
 
+class OpenConnection(Protocol):
+    """What `Capacity` asks of a connection, whatever its protocol."""
+
+    lingering: bool
+    """Whether the connection has sent its last response, and waits for the client to close its side."""
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether the client has sent nothing since the connection was accepted."""
+
+    def measure_idle_seconds(self, now: MonotonicSeconds) -> float:
+        """Returns for how long the connection has waited for a request; 0 if it is busy."""
+
+    def has_input(self) -> bool:
+        """Returns whether the socket holds received bytes. Consumes none, and doesn't block."""
+
+
+C = TypeVar("C", bound=OpenConnection)
+
+
 class Capacity:
-    """Decides about the new clients of one server. Event loop only."""
+    """Decides about the new clients of one server, and warns. Only the thread that accepts them uses it."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -54,40 +79,54 @@ class Capacity:
         self._last_accept: MonotonicSeconds = time.monotonic()
         """When a client was last accepted without replacing another."""
 
-    def decide(
-        self, accepted: Collection[socket.socket], polled: Iterable[ClientConnection]
-    ) -> tuple[AcceptDecision, list[ClientConnection]]:
+    def decide(self, count: int, closable: Iterable[C], lacks_threads: bool = False) -> tuple[AcceptDecision, list[C]]:
         """Returns the verdict on the next client, and the connections that the server must close first.
 
-        `accepted` are the sockets of all open connections but rejected ones. `polled` are the event loop's connections.
+        `count` is the number of open connections, without rejected ones. `closable` are those that may be closed.
         """
         limits, now = self._limits, time.monotonic()
-        finished = []
-        if len(accepted) >= self._max_open:
-            # A client that has its last response may be slow to close its side, for example in a burst of its own.
-            finished = [each for each in polled if each.lingering and each.socket in accepted and not each.has_input()]
-        if len(accepted) - len(finished) < self._max_open:
+        candidates = [*closable] if count >= self._max_open or lacks_threads else []
+        finished = _finished(candidates)
+        if count - len(finished) < self._max_open and (finished or not lacks_threads):
             self._last_accept = now
             return AcceptDecision.ACCEPT, finished
-        full_seconds = now - self._last_accept
-        may_evict = full_seconds >= _EVICT_AFTER_SECONDS if limits.queues_clients else limits.idle_seconds == math.inf
-        if may_evict and (idle := self._longest_idle(polled, now)):
-            return AcceptDecision.REPLACE, [idle]
-        may_wait = limits.queues_clients and full_seconds < limits.request_seconds
-        return AcceptDecision.WAIT if may_wait else AcceptDecision.REJECT, []
+        full_seconds, queues = now - self._last_accept, limits.queues_clients or lacks_threads
+        may_evict = full_seconds >= _EVICT_AFTER_SECONDS if queues else limits.idle_seconds == math.inf
+        if may_evict and (idle := self._longest_idle(candidates, now)):
+            if not lacks_threads:
+                log.warning("idle connections are closed, because there are too many", extra=self._for_log)
+            return AcceptDecision.REPLACE, idle
+        if queues and full_seconds < limits.request_seconds:
+            return AcceptDecision.WAIT, []
+        if not lacks_threads:
+            log.warning("connections are rejected, because there are too many", extra=self._for_log)
+        return AcceptDecision.REJECT, []
 
-    def _longest_idle(self, polled: Iterable[ClientConnection], now: MonotonicSeconds) -> ClientConnection | None:
-        """Returns the connection that has been idle for longest; None if each may have a request in flight."""
+    def to_free_thread(self, closable: list[C]) -> list[C]:
+        """Returns the connections to close for a client that is accepted already, and waits for a thread."""
+        return _finished(closable) or self._longest_idle(closable, time.monotonic())
+
+    @property
+    def _for_log(self) -> dict[str, int]:
+        return {"limit": self._limits.connections}
+
+    def _longest_idle(self, connections: list[C], now: MonotonicSeconds) -> list[C]:
+        """Returns the connection that has been idle for longest; none if each may have a request in flight."""
         # In a burst, a client opens all its connections before it sends the first request, which can take seconds.
         first_request_seconds = self._limits.request_seconds if self._limits.queues_clients else _MIN_IDLE_SECONDS
         idle = {
             each: seconds
-            for each in polled
-            if not (each.is_busy or each.lingering)
+            for each in connections
+            if not each.lingering
             and (seconds := each.measure_idle_seconds(now))
             >= (first_request_seconds if each.is_unused else _MIN_IDLE_SECONDS)
         }
-        return next((each for each in sorted(idle, key=lambda each: -idle[each]) if not each.has_input()), None)
+        return next(([each] for each in sorted(idle, key=lambda each: -idle[each]) if not each.has_input()), [])
+
+
+def _finished(connections: list[C]) -> list[C]:
+    """Returns the connections whose client has its last response, but is slow to close, as in a burst of its own."""
+    return [each for each in connections if each.lingering and not each.has_input()]
 
 
 def max_open(limits: Limits) -> int:
@@ -101,7 +140,7 @@ def max_rejected(limits: Limits) -> int:
 
 
 def cap_to_selector(limits: Limits) -> Limits:
-    """Returns `limits` with so few connections that they, the overflow and the rejected ones fit in one selector."""
+    """Returns `limits` with so few connections that they and the rejected ones fit in one selector."""
     return limits._replace(connections=min(limits.connections, MAX_SOCKETS * 7 // 8))
 
 

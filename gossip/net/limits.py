@@ -15,7 +15,7 @@ class Limits(NamedTuple):
     """The resource limits of one port. A number in parentheses is the HTTP status for exceeding that limit."""
 
     connections: int = 512
-    """Maximum number of connections that stay open. Each may temporarily need a worker thread."""
+    """Maximum number of connections that stay open."""
     queues_clients: bool = False
     """Whether a client beyond `connections` waits for its turn, and is served on a connection that is then closed.
     Otherwise it is rejected (HTTP 503). See `gossip.net.capacity`."""
@@ -36,9 +36,9 @@ class Limits(NamedTuple):
     connection limit."""
     request_seconds: float = 10.0
     """Timeout in seconds for each of: receiving a started request head, receiving the body (HTTP 408), and sending
-    the response. It bounds how long a slow client occupies a worker thread."""
+    the response. It bounds how long a slow client occupies a thread."""
     handshake_seconds: float = 2.0
-    """Timeout in seconds for the TLS handshake. Short, because a handshake occupies a worker thread."""
+    """Timeout in seconds for the TLS handshake. Short, because anyone can begin one."""
     tls_seconds: float = 10.0
     """Maximum lifetime of a TLS connection in seconds, even a busy one. Certificates are checked only in the
     handshake, so this bounds how long an expired or no longer trusted certificate stays usable. Nodes reuse their
@@ -59,6 +59,13 @@ class Limits(NamedTuple):
         """Returns the end of an error message that names the setting for a limit; empty if the limit is fixed."""
         return f", or raise {setting}" if self.is_configurable else ""
 
+
+RECEIVE_BYTES = 16 * 1024
+"""Bytes to read per `recv` while waiting for a request. Most requests fit."""
+
+COALESCE_BYTES = 16 * 1024
+"""Maximum bytes of small reply chunks that are joined into one socket write. Larger chunks are sent without a copy,
+because a thousand clients may request one large value and never read it."""
 
 SMALL_BODY_BYTES = 64 * 1024
 """Request and response bodies of up to this many bytes need no share of a `MemoryBudget`, because the limit on

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TypeVar
 
 from gossip.net.limits import MemoryBudgets
-from gossip.net.server import Server
+from gossip.net.listener import Listener
 from gossip.parsing.address import ALL_INTERFACES
 
 
@@ -17,7 +17,7 @@ class PortUnavailable(Exception):
     """A port cannot be opened; the text says which one, and why."""
 
 
-S = TypeVar("S", bound=Server)
+S = TypeVar("S", bound=Listener)
 
 MakeServer = Callable[..., S]
 """Makes a server, given a host, a port and the keyword argument `memory_budgets`. Raises OSError."""
@@ -95,7 +95,7 @@ def _open(host: str, port: int, make: Callable[[str, int], S]) -> S:
 
 
 def _open_unless_served(host: str, port: int, make: Callable[[str, int], S]) -> S:
-    is_served = not _BIND_REFUSES_OVERLAP and port != 0 and _is_served(host, port)
+    is_served = not _BIND_REFUSES_OVERLAP and port != 0 and is_listening(host, port)
     # Bind in any case, so that other errors come first, as on Linux: a forbidden port leads to the fallback.
     server = make(host, port)
     if is_served:
@@ -104,7 +104,7 @@ def _open_unless_served(host: str, port: int, make: Callable[[str, int], S]) -> 
     return server
 
 
-def _is_served(host: str, port: int) -> bool:
+def is_listening(host: str, port: int) -> bool:
     """Returns whether a server accepts connections at this address, or for a wildcard address, on loopback."""
     for address in _LOOPBACKS.get(host, (host,)):
         # Binding the source to `address` fails unless it is local, so the probe stays on this machine.

@@ -1,16 +1,9 @@
-"""How the thread of an event loop sleeps until a socket is ready, and how other threads wake it.
-
-Invariant: an event loop sends its wake-ups for other threads when its turn ends (`wake_after_turn`). A thread that was
-woken earlier would compete for the GIL, find only a part of its work, and have to be woken again.
-"""
+"""How a thread sleeps until one of many sockets is ready, and how other threads wake it."""
 
 import select
 import selectors
 import socket
 import sys
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 
 _HAS_EPOLL = hasattr(select, "epoll")
 READ = selectors.EVENT_READ
@@ -61,36 +54,3 @@ class Waker:
     def close(self) -> None:
         self._sender.close()
         self._receiver.close()
-
-
-class _ThreadState(threading.local):
-    wake_ups: dict[Callable[[], object], None] | None = None
-    """The set of the wake-ups that the current turn has asked for; None on a thread that has no turns."""
-
-
-_thread = _ThreadState()
-
-
-def wake_after_turn(wake: Callable[[], object]) -> None:
-    """Calls `wake` once when the turn of the calling event loop ends. Any other thread calls it now."""
-    if (wake_ups := _thread.wake_ups) is None:
-        wake()
-    else:
-        wake_ups[wake] = None
-
-
-@contextmanager
-def taking_turns() -> Iterator[Callable[[], None]]:
-    """Makes the calling thread an event loop. Yields the function that ends a turn; call it before each sleep."""
-    wake_ups: dict[Callable[[], object], None] = {}
-
-    def end_turn() -> None:
-        while wake_ups:
-            wake_ups.popitem()[0]()
-
-    _thread.wake_ups = wake_ups
-    try:
-        yield end_turn
-    finally:
-        _thread.wake_ups = None
-        end_turn()

@@ -152,15 +152,38 @@ class Tally:
             self.untimed = 0
 
 
+class _SharedTally(Tally):
+    """Counts and durations of requests that are timed one by one. All threads share it, as they do a `Counter`."""
+
+    __slots__ = ()
+
+    def count(self, method: str, status: int) -> None:
+        try:
+            self.counts[method][status] += 1
+        except KeyError:
+            self.counts.setdefault(method, {}).setdefault(status, 0)
+            self.count(method, status)
+
+    def time(self, start: float) -> None:
+        seconds = monotonic() - start
+        self.durations[bisect_left(DURATION_BOUNDS, seconds)] += 1
+        self.seconds += seconds
+
+
 class RequestMetrics:
     """Number and duration of requests, added up over all threads."""
 
     def __init__(self) -> None:
-        self._tallies: dict[int, Tally] = {}
+        shared = _SharedTally()
+        self._tallies: dict[int | None, Tally] = {None: shared}
+        self.count = shared.count
+        """Counts one answered request by method label and status. Thread-safe."""
+        self.time = shared.time
+        """Records the duration of one request, from the monotonic time `start` until now. Thread-safe."""
 
     @property
     def of_this_thread(self) -> Tally:
-        """The calling thread's own request counters, created on first use."""
+        """The calling thread's own counters, for an event loop or its workers, which time commands in batches."""
         tally = self._tallies.get(get_ident())
         if tally is None:
             tally = self._tallies[get_ident()] = Tally()

@@ -4,6 +4,7 @@ Invariants:
 
 - No gaps: changes have consecutive sequence numbers, so a watcher can tell that it has fallen behind.
 - Bounded: the log drops its oldest changes, and records nothing until the first client watches.
+- Only a change of a watched key wakes the watchers.
 """
 
 import threading
@@ -51,14 +52,15 @@ class Changes:
         """The sequence number and the size of the latest large change; the size is 0 unless it is in the log."""
         self._wake: Callable[[], None] = lambda: None
         self._wake_wanted = False
-        self._unannounced = False
-        """Whether changes were logged since the watchers were last woken."""
+        self._is_watched: Callable[[bytes], bool] = lambda _: True
+        self._unwatched_until = 0
+        """No change of a watched key lies between the last `take_news` and this sequence number."""
 
     def start(self, wake: Callable[[], None]) -> None:
         """Starts recording changes.
 
-        `wake` wakes the watchers, and must not block. It is called only on request: `wake_after_latest` asks for one
-        call, which the next change then makes.
+        `wake` wakes the watchers, and must not block. It is called only on request: `take_news` asks for one
+        call, which the next change of a watched key then makes.
         """
         with self._lock:
             self.recording = True
@@ -77,6 +79,8 @@ class Changes:
             self._add(key, old._replace(value=None))
 
     def _add(self, key: bytes, entry: Entry) -> None:
+        if self._unwatched_until == self.latest and not self._is_watched(client_key(key)):
+            self._unwatched_until += 1
         self.latest += 1
         self._changes.append(Change(self.latest, key, entry))
         if self._trackers.active:
@@ -90,7 +94,6 @@ class Changes:
             self._bytes -= entry_size(dropped.key, dropped.entry)
             if dropped.number == self._large_number:
                 self._large_bytes = 0
-        self._unannounced = True
 
     def reset(self) -> None:
         """Empties the log and skips a sequence number, so that watchers must reread the map."""
@@ -99,14 +102,24 @@ class Changes:
             self._changes.clear()
             self._trackers.drop(*self._trackers.active)
             self._bytes = self._large_bytes = 0
-            self._unannounced = True
         self.notify()
 
-    def wake_after_latest(self) -> int:
-        """Returns the latest change's sequence number, and has the next change wake the watchers once."""
+    def take_news(self, is_watched: Callable[[bytes], bool]) -> tuple[int, int]:
+        """Returns two sequence numbers, between which lie all changes of watched keys since the last call.
+
+        The second is the latest change's. The next change of a key that `is_watched` wakes the watchers once.
+        `is_watched` is called with the store's lock held.
+        """
         with self._lock:
-            self._wake_wanted, self._unannounced = self.recording, False
-            return self.latest
+            after, self._unwatched_until = self._unwatched_until, self.latest
+            self._wake_wanted, self._is_watched = self.recording, is_watched
+            return after, self.latest
+
+    def watch_more(self, after: int) -> None:
+        """Notes that further keys are watched. Changes after the sequence number `after` may concern them."""
+        with self._lock:
+            self._unwatched_until = min(self._unwatched_until, after)
+        self.notify()
 
     def since(self, number: int, until: int, limit: int) -> list[Change] | None:
         """Returns up to `limit` changes with sequence numbers above `number` and up to `until`.
@@ -161,6 +174,6 @@ class Changes:
 
     def notify(self) -> None:
         """Wakes the watchers, if they wait for a change and there is one. Call this without the store's lock."""
-        if self._unannounced and self._wake_wanted:
-            self._unannounced = self._wake_wanted = False
+        if self._wake_wanted and self._unwatched_until < self.latest:
+            self._wake_wanted = False
             self._wake()

@@ -21,7 +21,7 @@ BULK_KEYS = 100
 
 BATCH_KEYS = 150
 """Keys of a bulk load that are sent to peers at a time. A peer merges them in some milliseconds, while other writes
-wait behind them. With a few further writes, the message is still small enough for the peer's event loop."""
+wait behind them. With a few further writes, the message is still a small push."""
 
 GROUP_KEYS = 2_000
 """The most keys of clients' writes that are sent together, and share one wait for acks."""

@@ -3,9 +3,9 @@
 Invariants:
 
 - Any thread is a heartbeat: the process was paused if no thread has called `check` for `MIN_PAUSE_SECONDS`. So a
-  heartbeat thread that is late under load causes no false alarm, as long as an event loop runs.
-- Report before serving: after a pause, event loops may wake before the heartbeat thread, with queued requests. So each
-  event loop calls `check` before it serves a request, and no call returns before the pause has been reported.
+  heartbeat thread that is late under load causes no false alarm, as long as requests are served.
+- Report before serving: after a pause, the ports' threads may wake before the heartbeat thread, with queued requests.
+  So each calls `check` before it serves a request, and no call returns before the pause has been reported.
 - Both clocks: the monotonic clock may stand still while a machine is suspended. So a forward jump of the wall clock
   counts as a pause, too.
 """
@@ -76,7 +76,7 @@ class PauseDetector(Daemon):
             if gap > MIN_PAUSE_SECONDS and not self._stopping.is_set():
                 try:
                     self._on_pause(gap)
-                # A bug in the `on_pause` callback must not end the event loop that called `check`.
+                # A bug in the `on_pause` callback must not end the thread that called `check`.
                 except Exception:
                     log.exception("catching up after a pause failed")
             # Set last: while these times are in the past, other threads miss the early return above and wait for the

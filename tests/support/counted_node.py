@@ -15,8 +15,8 @@ from types import SimpleNamespace
 
 sys.path[0] = os.path.dirname(sys.argv[1])
 
+from gossip.frontends.connection.poller import Poller
 from gossip.keyspace import isolation
-from gossip.net.poller import Poller
 from gossip.store import table
 from gossip.sync.push.links import Links
 

@@ -2,6 +2,9 @@
 
 from collections.abc import Iterable
 
+from gossip.net.errors import ClientGone
+from gossip.net.limits import RECEIVE_BYTES
+
 
 class FakeSocket:
     """A fake socket whose reads return the given chunks, never more than one chunk per read, and then EOF."""
@@ -26,3 +29,20 @@ class FakeSocket:
         chunk = self.recv(len(view))
         view[: len(chunk)] = chunk
         return len(chunk)
+
+
+class FakeTimedSocket:
+    """What a `Reader` needs of a `TimedSocket`. It receives the given chunks, and then the end of the stream."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._socket = FakeSocket(chunks)
+
+    def receive(self, deadline: float, is_due: bool = True) -> bytes:
+        if received := self._socket.recv(RECEIVE_BYTES):
+            return received
+        raise ClientGone
+
+    def receive_into(self, view: memoryview, deadline: float) -> int:
+        if count := self._socket.recv_into(view):
+            return count
+        raise ClientGone

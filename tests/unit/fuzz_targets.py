@@ -18,10 +18,11 @@ from gossip.net.http.response import HttpError, encode_head
 from gossip.net.limits import Limits
 from gossip.sync.wire import codec
 from gossip.sync.wire.codec import DecompressionError, decompress
-from tests.support.fake_socket import FakeSocket
+from tests.support.fake_socket import FakeTimedSocket
+from tests.support.fakes import next_head
+from tests.unit.frontends.connection.command_port import serve_on_this_thread
 from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.serving import Redis
-from tests.unit.net.http.serving import serve_on_this_thread
 
 T = TypeVar("T")
 
@@ -56,11 +57,11 @@ def read_requests(data: bytes) -> None:
 
 def _results(data: bytes, segment_size: int) -> list[object]:
     segments = (data[start : start + segment_size] for start in range(0, len(data), segment_size))
-    reader = Reader(FakeSocket(segments), LIMITS)
+    reader = Reader(FakeTimedSocket(segments), LIMITS)
     results: list[object] = []
     try:
         while True:
-            head = parse_head(reader.read_head(), LIMITS)
+            head = parse_head(next_head(reader), LIMITS)
             request = Request(head, reader, limit=BodyLimit(MAX_BODY, "too large"))
             results.append((head.method, head.path, head.query, head.framing))
             results += [_try(parse_query, head.query), _try(parse_path_key, head.path[1:])]

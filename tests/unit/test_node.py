@@ -144,8 +144,7 @@ def test_stopping_node_hands_over_its_last_write() -> None:
 
 
 def test_stop_ends_the_threads_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in ("gossip.node", "gossip.net.server"):
-        monkeypatch.setattr(f"{module}.JOIN_SECONDS", 60)
+    monkeypatch.setattr("gossip.node.JOIN_SECONDS", 60)
     monkeypatch.setattr("gossip.sync.pauses.HEARTBEAT_SECONDS", 3600)
     names = {"gossip", "pause-detector", "replicator", "serve", "sweep"}
     with running(STOP_SECONDS="60"):

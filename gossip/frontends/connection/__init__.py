@@ -1,1 +1,1 @@
-"""The connection that the Redis and memcached ports share: parsing, backpressure, memory limits and acks."""
+"""What the Redis and memcached ports share: the event loop, parsing, backpressure, memory limits and acks."""

@@ -38,6 +38,7 @@ from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Output
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
+from gossip.frontends.connection.polled import TURN_SECONDS, Host, PolledConnection
 from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.protocol import CommandProtocol, Reply
 from gossip.frontends.connection.replies import Call, Replies
@@ -59,15 +60,15 @@ from gossip.keyspace.executor import Client
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.pipeline import MustWait
 from gossip.net.blocking import blocking_allowed
-from gossip.net.connection import COALESCE_BYTES, RECEIVE_BYTES, TURN_SECONDS, ClientConnection, Host
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
+from gossip.net.limits import COALESCE_BYTES, RECEIVE_BYTES
 from gossip.parsing.address import Address
 from gossip.store.errors import WriteRefused
 
 log = logging.getLogger("gossipcar.serving")
 
 
-class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
+class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
     """The protocol-independent half of a Redis or memcached connection."""
 
     def __init__(
@@ -317,9 +318,6 @@ class CommandConnection(ClientConnection, CommandProtocol[Request, Reply]):
                 self.server.wake_at(self.deadline)
             if self.has_work:
                 self.server.notify(self)
-
-    def prepare_for_thread(self) -> None:
-        pass  # a worker thread uses the same non-blocking socket and the same parser
 
     def serve_blocking(self) -> bool:
         self._states.on_thread(Event.HAND_OVER)

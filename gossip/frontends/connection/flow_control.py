@@ -21,9 +21,8 @@ from gossip.frontends.connection.output import Output
 from gossip.frontends.connection.replies import Replies
 from gossip.frontends.connection.states import AT_EOF, CLOSING, EMPTY, HAS_COMMANDS, ON_WORKER, SHEDDING, States
 from gossip.keyspace.pipeline import Pipeline
-from gossip.net.connection import RECEIVE_BYTES
 from gossip.net.errors import ClientGone
-from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.net.limits import RECEIVE_BYTES, SMALL_BODY_BYTES
 
 _MAX_BACKLOG_BYTES = 64 * 1024
 """With more bytes of unsent replies than this, a connection is backed up, and its further commands wait."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias, TypeVar
 
 from gossip.frontends.connection.memory import Account
-from gossip.net.connection import COALESCE_BYTES
+from gossip.net.limits import COALESCE_BYTES
 
 SHARED_BYTES = 1024
 """A reply chunk of at least this many bytes is queued without a copy, because it may be a stored value that is queued

@@ -22,7 +22,6 @@ from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
 from gossip.keyspace.effect import READ
-from gossip.net.blocking import require_worker
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
@@ -39,11 +38,11 @@ MAX_FLAGS_BYTES = 16 * 2**20
 _STREAMS = [{"type": "sse", "endpoint": {"requestUri": EVENTS_PATH}}]
 """The OFREP `eventStreams` field, which tells OpenFeature client libraries where to listen for changes of flags."""
 
-_EVENT_LOOP_BYTES = 4096
-"""Flag values and evaluation contexts over this many bytes are parsed on a worker thread, not on the event loop."""
+_SMALL_FLAG_BYTES = 4096
+"""A flag with a value of up to this many bytes is evaluated without `_evaluation_lock`."""
 
 _evaluation_lock = threading.Lock()
-"""Lets one worker thread at a time evaluate flags.
+"""Lets one thread at a time evaluate large flags, or all flags.
 
 Parsing 1 MB of JSON may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
 """
@@ -91,15 +90,12 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
         return _json_response(400, {"key": name, "errorCode": "GENERAL", "errorDetails": str(error)})
     name = _name(key)
     entry = services.executor.replica_for(READ).get(key)
-    size = max(request.head.framing.length or 0, len(entry.value or b"") if entry else 0)
-    if size > _EVENT_LOOP_BYTES:
-        require_worker()
     try:
         _check_context(request)
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
             return _json_response(404, {"key": name, "errorCode": "FLAG_NOT_FOUND", "errorDetails": details})
-        if not request.may_block:
+        if len(entry.value or b"") <= _SMALL_FLAG_BYTES:
             return _json_response(200, _evaluate(key, entry))
         request.acquire_memory(max_json_bytes(entries=[(key, entry)]))
         with _evaluation_lock:

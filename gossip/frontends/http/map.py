@@ -3,7 +3,6 @@
 """
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 
 from gossip.frontends.http.flag_types import explain_boolean
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
@@ -26,19 +25,18 @@ from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
-from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
+from gossip.frontends.http.writes import ABSENT, Outcome, Write, expiry_after, parse_attributes
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
-from gossip.net.blocking import require_worker
-from gossip.net.connection import COALESCE_BYTES
 from gossip.net.http.request import Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
-from gossip.net.limits import SMALL_BODY_BYTES
+from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import REVISED_SEED_TIME, Entry, entry_size
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining
+from gossip.store.store import Condition
 
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.
@@ -49,8 +47,6 @@ _FEW_KEYS = COALESCE_BYTES // SMALL_VALUE_BYTES
 With more keys, the copies would have to be charged to the server's memory budget, and a slow reader could then keep
 other clients' large requests waiting for memory. So such a response only references the stored values.
 """
-_MAX_SHORT_KEYS = 100
-"""A read of more keys is slow."""
 MAX_JSON_VALUES = 16 * 2**20
 """Maximum total size in bytes of the values in one JSON response, which is built in memory before it is sent."""
 _UNCHARGED_VALUE_BYTES = 2**20
@@ -70,12 +66,11 @@ def read_values(services: ApiServices, request: Request) -> Response:
     keys, parameters = parse_query(head.query)
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
+    keyspace = services.executor.replica_for(READ)
     if (parameters or b"accept" in head.headers) and asks_for_json(head):
-        return _read_json(services.executor.replica_for(READ, len(keys) > _FEW_KEYS), request, keys)
-    keyspace = services.executor.replica_for(READ, len(keys) > _MAX_SHORT_KEYS)
+        return _read_json(keyspace, request, keys)
     lines = _lines(request, keyspace.get_many(keys))
     if lines is None:
-        require_worker()
         found = request.read_within_budget(lambda: keyspace.get_many(keys), _found_bytes)
         lines = _lines(request, found, has_memory=True)
     return Response(200, lines, OCTET_STREAM, SAME_ORIGIN_HEADER) if lines else _absent(keys)
@@ -125,7 +120,7 @@ def _response_bytes(entries: Sequence[Entry]) -> int:
 
 
 def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None:
-    """Moves the request to a worker thread and acquires memory, if the entries have large collections to convert.
+    """Acquires memory, if the entries have large collections to convert.
 
     Raises HttpError 422 if they are too large for one response.
     """
@@ -136,7 +131,6 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
         near_limit.note(Limit.REPLY_BYTES, size, MAX_JSON_BYTES)
         if size > MAX_JSON_BYTES:
             raise HttpError(422, "the collections are too large for one response; read fewer keys at once")
-    require_worker()
     request.acquire_memory(_response_bytes(entries))
 
 
@@ -199,6 +193,14 @@ def write_many(services: ApiServices, request: Request) -> Response:
             "to write a value, use PUT (curl -X PUT); with POST, say what to do with the key: add=5 or renew=30; "
             "to write many values, leave out k and send a JSON object",
         )
+    outcome, problems = _store_items(services, request, write, parameters, condition)
+    return with_warnings(problems, write.finish(outcome))
+
+
+def _store_items(
+    services: ApiServices, request: Request, write: Write, parameters: Mapping[str, str], condition: Condition | None
+) -> tuple[Outcome, Sequence[str]]:
+    """Starts the write of the entries in the body. Also returns the fields that were ignored."""
     store = services.store
     expiry = expiry_after(store, TTL.read(parameters)) if TTL.name in parameters else 0
     body = request.body
@@ -218,8 +220,7 @@ def write_many(services: ApiServices, request: Request) -> Response:
         return json_response({"created": created, "overwritten": len(items) - created})
 
     services.ignored_input.note("POST /map", problems)
-    response = write.run(lambda keyspace: keyspace.put_all(marked, condition), items, respond)
-    return response.map_final(partial(with_warnings, problems)) if problems else response
+    return write.start(lambda keyspace: keyspace.put_all(marked, condition), items, respond), problems
 
 
 def read_value(services: ApiServices, request: Request) -> Response:
@@ -227,7 +228,6 @@ def read_value(services: ApiServices, request: Request) -> Response:
     key, keyspace = _path_key(request), services.executor.replica_for(READ)
     entry = keyspace.get(key)
     if entry and len(entry.value or b"") > _UNCHARGED_VALUE_BYTES:
-        require_worker()
         del entry  # it must not be held while the request waits for memory
         found = request.read_within_budget(lambda: keyspace.get_many((key,)), _found_bytes)
         entry = dict(found).get(key)
@@ -253,7 +253,7 @@ def write_value(services: ApiServices, request: Request) -> Response:
     key = _path_key(request)
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
     if problem := explain_boolean(key, request.body):
-        return response.map_final(partial(with_warnings, [problem]))
+        return with_warnings([problem], response)
     return response
 
 
@@ -279,8 +279,6 @@ def _write(
         raise StoreDraining
     if not (request.has_body and request.body):
         _refuse_update(parameters)
-    value = request.body
-    attributes = write.replica.policy_of(key).for_http(parse_attributes(store, parameters, content_type))
 
     def respond(written: tuple[Entry, bool]) -> Response:
         if write.waits:
@@ -289,7 +287,13 @@ def _write(
         entry, created = written
         return Response(201 if created else 204, headers=(("ETag", etag(entry)),))
 
-    return write.run(lambda keyspace: keyspace.put(key, value, attributes, condition), (key,), respond, SHOWS_VERSION)
+    def start(value: bytes) -> Outcome:
+        attributes = write.replica.policy_of(key).for_http(parse_attributes(store, parameters, content_type))
+        return write.start(
+            lambda keyspace: keyspace.put(key, value, attributes, condition), (key,), respond, SHOWS_VERSION
+        )
+
+    return write.finish(start(request.body))
 
 
 def _refuse_update(parameters: Mapping[str, str]) -> None:

@@ -6,11 +6,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
-from gossip.frontends.http.formats.url import has_parameter
 from gossip.frontends.http.ignored_input import IgnoredInput, with_warnings
-from gossip.frontends.http.parameters import WAIT, Parameter
+from gossip.frontends.http.parameters import Parameter
 from gossip.frontends.http.query_review import QueryReviewer, Review
-from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.request_cache import ShapeRules
@@ -38,10 +36,8 @@ class Route(NamedTuple):
     """The handler, which returns a response, or raises HttpError. `bind` gives it its first argument."""
     parameters: Sequence[Parameter] = ()
     """The query parameters that the handler reads, besides `format`. The router names any other in a warning."""
-    is_slow: bool | Callable[[RequestHead], bool] = False
-    """Whether the handler may take more than about a millisecond; a constant, or a function of the request head."""
     streams: bool = False
-    """Whether the handler streams its response. Opening a stream is slow."""
+    """Whether the handler streams its response."""
     body: Callable[[Any], BodyLimit] | None = None
     """Returns the size limit for the request body. If this field is None, the route accepts no body."""
     has_etags: bool = False
@@ -55,14 +51,8 @@ class Route(NamedTuple):
 
     def bind(self, parts: object) -> tuple["Route", Endpoint]:
         """Returns the route with an endpoint whose handler gets these `parts` of the node, and no others."""
-        handler, is_slow = self.endpoint, self.is_slow or self.streams
-
-        def answer(request: Request) -> Response:
-            if is_slow and (is_slow is True or is_slow(request.head)):
-                require_worker()
-            return handler(parts, request)
-
-        return self, Endpoint(answer, self.body(parts) if self.body else NO_BODY, streams=self.streams)
+        limit = self.body(parts) if self.body else NO_BODY
+        return self, Endpoint(partial(self.endpoint, parts), limit, self.streams)
 
 
 class _Target(NamedTuple):
@@ -115,14 +105,13 @@ class Router:
             return failing_endpoint(412, _NO_ETAG)
         if route.body and not route.decodes and (refusal := _refuse_body(head)):
             return refusal
-        query = head.query
         if reviewer and (review := reviewer.review(head)):
-            endpoint, query = self._reviewed(route, endpoint, review), review.correct(query)
+            endpoint = self._reviewed(route, endpoint, review)
         if head.framing.chunked and not route.body:
             endpoint = _receiving_empty_body(endpoint)
         if is_changed_by_proxy(head.headers.get(b"if-match", b"")):
             endpoint = endpoint.map_responses(blame_proxy)
-        return endpoint._replace(waits=True) if has_parameter(query, WAIT.name) else endpoint
+        return endpoint
 
     def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
         """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""
@@ -157,7 +146,7 @@ class Router:
                 raise
             raise HttpError(422, reason) from None
         self._ignored_input.note(place, [_SPELLINGS_IGNORED])
-        return response.map_final(partial(with_warnings, [_SPELLINGS_IGNORED]))
+        return with_warnings([_SPELLINGS_IGNORED], response)
 
     def _find_methods(self, path: bytes) -> dict[str, _Target] | None:
         """Returns the target of each method that a path supports; None if the path is unknown."""

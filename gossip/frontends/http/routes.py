@@ -38,16 +38,12 @@ def openapi_document(services: ApiServices, request: Request) -> Response:
     return json_response(document((route.method, route.path, route.parameters) for route in CLIENT_ROUTES))
 
 
-def _is_large_delete(head: RequestHead) -> bool:
-    return head.query.count(b"&") >= 20
-
-
 CLIENT_ROUTES = (
-    Route("GET", "/", status_page, is_slow=True, gets_status=True),
+    Route("GET", "/", status_page, gets_status=True),
     Route("GET", "/map", read_values, [KEYS]),
     Route("PUT", "/map", write_key, [ONE_KEY, TTL, *ACKS], body=value_limit, has_etags=True),
-    Route("DELETE", "/map", delete_keys, [KEYS, *ACKS], is_slow=_is_large_delete, has_etags=True),
-    Route("POST", "/map", write_many, parameters.WRITE_MANY, is_slow=updates.is_bulk, body=json_limit, has_etags=True),
+    Route("DELETE", "/map", delete_keys, [KEYS, *ACKS], has_etags=True),
+    Route("POST", "/map", write_many, parameters.WRITE_MANY, body=json_limit, has_etags=True),
     Route("GET", "/map/", read_value, has_etags=True),
     Route("PUT", "/map/", write_value, [TTL, *ACKS], body=value_limit, has_etags=True),
     Route("DELETE", "/map/", delete_value, ACKS, has_etags=True),
@@ -55,27 +51,27 @@ CLIENT_ROUTES = (
     Route("POST", "/renew", updates.renew_value, parameters.RENEW, has_etags=True),
     Route("POST", "/take", updates.take_value, [ONE_KEY, *ACKS], has_etags=True),
     Route("POST", "/limit", rate_limit.limit_rate, parameters.RATE_LIMIT),
-    Route("GET", "/keys", keys.list_keys, parameters.LIST_KEYS, is_slow=True),
-    Route("DELETE", "/keys", keys.delete_prefix, parameters.DELETE_PREFIX, is_slow=True),
-    Route("POST", "/export", transfer.export_records, [PREFIX], is_slow=True, body=transfer.cursor_limit),
-    Route("POST", "/import", transfer.import_records, parameters.IMPORT, is_slow=True, body=transfer.records_limit),
+    Route("GET", "/keys", keys.list_keys, parameters.LIST_KEYS),
+    Route("DELETE", "/keys", keys.delete_prefix, parameters.DELETE_PREFIX),
+    Route("POST", "/export", transfer.export_records, [PREFIX], body=transfer.cursor_limit),
+    Route("POST", "/import", transfer.import_records, parameters.IMPORT, body=transfer.records_limit),
     Route("GET", "/watch", watch.watch, parameters.WATCH, streams=True),
     Route("POST", "/publish", pubsub.publish, [parameters.CHANNEL], body=pubsub.message_limit),
     Route("GET", "/subscribe", pubsub.subscribe, [parameters.CHANNELS, parameters.PATTERNS], streams=True),
-    Route("POST", flags.FLAGS_PATH, flags.evaluate_flags, is_slow=True, body=flags.context_limit),
+    Route("POST", flags.FLAGS_PATH, flags.evaluate_flags, body=flags.context_limit),
     Route("POST", f"{flags.FLAGS_PATH}/", flags.evaluate_flag, body=flags.context_limit),
     Route("GET", flags.EVENTS_PATH, flags.watch_flags, streams=True),
-    Route("GET", "/stats", stats, is_slow=True, gets_status=True),
-    Route("GET", "/peers", peers, is_slow=True, gets_status=True),
-    Route("GET", "/usage", report_usage, is_slow=True),
-    Route("GET", "/openapi.json", openapi_document, is_slow=True),
+    Route("GET", "/stats", stats, gets_status=True),
+    Route("GET", "/peers", peers, gets_status=True),
+    Route("GET", "/usage", report_usage),
+    Route("GET", "/openapi.json", openapi_document),
 )
 
 HEALTH_ROUTES = (
     Route("GET", "/healthz", alive, ignores_query=True),
     Route("GET", "/readyz", ready, ignores_query=True),
-    Route("GET", "/peers", peers, is_slow=True),
-    Route("GET", "/metrics", prometheus_metrics, is_slow=True, ignores_query=True),
+    Route("GET", "/peers", peers),
+    Route("GET", "/metrics", prometheus_metrics, ignores_query=True),
 )
 
 _HEALTH_PORT = f"health checks and metrics: {DEFAULT_PEER_PORT} by default (PEER_PORT, or HEALTH_PORT with TLS)"

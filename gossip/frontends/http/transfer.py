@@ -24,7 +24,7 @@ from gossip.frontends.http.formats.url import parse_query, validate_key
 from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
 from gossip.frontends.http.parameters import FIRST_LINE, PREFIX, SKIP_EXISTING, WAIT
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.writes import Write, expiry_after
+from gossip.frontends.http.writes import Outcome, Write, expiry_after
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
@@ -125,7 +125,12 @@ def import_records(services: ApiServices, request: Request) -> Response:
         write = Write(services, {WAIT.name: "all", **parameters}, ATOMIC)
     else:
         write = Write(services, parameters, READ_WRITE)
-    first_line = FIRST_LINE.read(parameters)
+    return write.finish(_start_import(services, request, write, FIRST_LINE.read(parameters), skips_existing))
+
+
+def _start_import(
+    services: ApiServices, request: Request, write: Write, first_line: int, skips_existing: bool
+) -> Outcome:
     with parse_lock:
         records = _parse_records(services, write.replica.policy_of, request.body, first_line)
     now = write.replica.now()
@@ -139,10 +144,10 @@ def import_records(services: ApiServices, request: Request) -> Response:
         request.acquire_memory(0)
         return json_response({"imported": len(live), "expired": expired})
 
-    return write.run(lambda keyspace: _store_records(keyspace, live), (), respond)
+    return write.start(lambda keyspace: _store_records(keyspace, live), (), respond)
 
 
-def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Response:
+def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Outcome:
     """Writes the records whose keys no client has written or deleted at any node, in one atomic command."""
     # Keys that this node skips need no reservation, which would delay the clients that use them.
     candidates = [record for record in live if write.replica.is_unwritten(record.key)]
@@ -158,7 +163,7 @@ def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Re
     def respond(imported: int) -> Response:
         return json_response({"imported": imported, "expired": expired, "skipped": len(live) - imported})
 
-    return write.run(store_unwritten, keys, respond) if keys else respond(0)
+    return write.start(store_unwritten, keys, respond) if keys else respond(0)
 
 
 def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:

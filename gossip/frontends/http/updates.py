@@ -10,28 +10,20 @@ from gossip.clock import UnixMicros
 from gossip.frontends.http.formats.collections_json import max_collection_bytes
 from gossip.frontends.http.formats.conditions import write_condition
 from gossip.frontends.http.formats.encoding import JSON, etag, value_response
-from gossip.frontends.http.formats.url import has_parameter, parse_query
-from gossip.frontends.http.parameters import AMOUNT, OLD_ADD, OLD_RENEW, TTL, Integer, Seconds
+from gossip.frontends.http.formats.url import parse_query
+from gossip.frontends.http.parameters import AMOUNT, TTL, Integer, Seconds
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.keyspace.attributes import Attributes, Item, with_expiry
 from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import CACHED
-from gossip.net.blocking import require_worker
-from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, HttpError, Response
-from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Condition
-
-
-def is_bulk(head: RequestHead) -> bool:
-    """Returns whether a `POST /map` request is a bulk write of JSON entries, and neither adds nor renews."""
-    return not (has_parameter(head.query, OLD_ADD.name) or has_parameter(head.query, OLD_RENEW.name))
 
 
 def add_to_counter(services: ApiServices, request: Request) -> Response:
@@ -121,11 +113,8 @@ def take_value(services: ApiServices, request: Request) -> Response:
     write = Write(services, parameters, CONDITIONAL, condition)
     if len(keys) != 1:
         raise HttpError(422, "name one key to take: POST /take?k=<key>")
-    read = partial(write.replica.peek, keys[0])
-    # The deleted value leaves the store, so a large one must first get its share of the memory budget, which may block.
-    if _response_bytes(read()) > SMALL_BODY_BYTES:
-        require_worker()
-        request.read_within_budget(read, _response_bytes)
+    # The deleted value leaves the store, so a large one must first get its share of the memory budget.
+    request.read_within_budget(partial(write.replica.peek, keys[0]), _response_bytes)
     return write.run(
         lambda keyspace: _take(keyspace, keys[0], condition),
         keys,

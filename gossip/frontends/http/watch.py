@@ -64,9 +64,9 @@ class Watcher:
         self._executor = executor
         self.deadline = self._keepalive_at
         self.ended = False
-        self._is_asleep = False
+        self._is_subscribed = False
         self._wake_stream: Callable[[], object] | None = None
-        """None until the watcher first sleeps, and so subscribes."""
+        """None unless the watcher sleeps."""
 
     def next_chunk(self, now: float) -> bytes:
         """Returns the watcher's new events. A new or long idle watcher gets a comment with the event ID to resume from.
@@ -74,8 +74,11 @@ class Watcher:
         `now` is in monotonic seconds. No events are sent until the node's bootstrap is complete, because a `reset`
         event makes clients read the whole map.
         """
-        if self._is_asleep:  # woken by its deadline, so no change so far concerns it
-            self._is_asleep, self.last = False, self.events.until
+        if not self._is_subscribed:
+            self._is_subscribed = True
+            self.events.subscribe(self._filter, self._wake)
+        if self._wake_stream:  # woken by its deadline, so no change so far concerns it
+            self._wake_stream, self.last = None, self.events.until
         is_bootstrapping = self._executor.read_delay_reason() is not None
         encoded, pause_seconds = (b"", _BOOTSTRAP_POLL_SECONDS) if is_bootstrapping else self._next_events()
         if not encoded and now >= self._keepalive_at:
@@ -95,20 +98,18 @@ class Watcher:
         """Lets the watcher sleep if it has seen all changes. Returns whether it does."""
         if self.last != self.events.until:
             return False
-        if self._wake_stream is None:
-            self.events.subscribe(self._filter, self._wake)
-        self._is_asleep, self._wake_stream = True, wake
+        self._wake_stream = wake
         return True
 
     def _wake(self, number: int) -> None:
-        if self._is_asleep and self._wake_stream:
-            self._is_asleep, self.last = False, number
-            self._wake_stream()
+        if wake_stream := self._wake_stream:
+            self._wake_stream, self.last = None, number
+            wake_stream()
 
     def close(self) -> None:
         """Ends the watcher's subscription."""
-        if self._wake_stream:
-            self._wake_stream = None
+        if self._is_subscribed:
+            self._is_subscribed, self._wake_stream = False, None
             self.events.unsubscribe(self._filter, self._wake)
 
 

@@ -42,6 +42,9 @@ T = TypeVar("T")
 
 _Change = Callable[[Response], Response]
 
+Outcome = Response | Pending[Response]
+"""A write's response, or a `Pending` if the write waits for peers."""
+
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
 _NO_ATTRIBUTES = make_attributes()
@@ -149,37 +152,35 @@ class Write:
     ) -> Response:
         """Runs `command`, which writes `keys`, and returns the response that `respond` makes of its result.
 
-        With `wait=`, the connection holds the response back until peers have acked. `after_plain_wait` gets the
-        response after the wait of a command that has not reserved its keys, and returns the response to send.
+        With `wait=`, blocks until peers have acked. `after_plain_wait` gets the response after the wait of a command
+        that has not reserved its keys, and returns the response to send.
         """
+        return self.finish(self.start(command, keys, respond, traits), after_plain_wait)
+
+    def start(
+        self,
+        command: Callable[[Keyspace], T],
+        keys: Collection[bytes],
+        respond: Callable[[T], Response],
+        traits: Traits = PLAIN,
+    ) -> Outcome:
+        """Does the part of `run` before the wait, so that a caller can drop a large body before it calls `finish`."""
+        self._executor.await_access(self._effect, is_slow=not keys)  # a bulk write names no keys
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
         if isinstance(outcome, Pending):
-            return Response(202, pending=_AwaitedWrite(self._services, outcome.then(respond), after_plain_wait))
+            return outcome.then(respond)
         return _with_acks(respond(outcome), NO_ACKS_NEEDED) if self.waits else respond(outcome)
 
-
-class _AwaitedWrite:
-    """Holds an HTTP response back until its write is no longer pending. Implements `AwaitedEvent`."""
-
-    def __init__(self, services: ApiServices, pending: Pending[Response], after_plain_wait: _Change | None) -> None:
-        self._services = services
-        self._pending = pending
-        self._after_plain_wait = after_plain_wait
-
-    def start(self, on_done: Callable[[], object] | None = None) -> float:
-        return self._pending.start(on_done)
-
-    @property
-    def is_done(self) -> bool:
-        return self._pending.is_done
-
-    def complete(self) -> Response:
-        pending = self._pending
+    def finish(self, outcome: Outcome, after_plain_wait: _Change | None = None) -> Response:
+        """Does the rest of `run`: blocks until the peers have answered, and returns the response."""
+        if isinstance(outcome, Response):
+            return outcome
+        outcome.start()
         try:
-            response = _with_acks(pending.result(), pending.acks)
+            response = _with_acks(outcome.result(), outcome.acks)
         except WriteRefused as error:
             return report_refusal(self._services, error).response
-        return self._after_plain_wait(response) if self._after_plain_wait and not pending.has_reserved else response
+        return after_plain_wait(response) if after_plain_wait and not outcome.has_reserved else response
 
 
 def _with_acks(response: Response, acks: Acks) -> Response:

@@ -19,8 +19,10 @@ from typing import Any, NoReturn
 from gossip.atomic.errors import AtomicFailed
 from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
+from gossip.frontends.connection.polled import Host
 from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
+from gossip.frontends.connection.server import ConnectionClass
 from gossip.frontends.connection.states import Event
 from gossip.frontends.memcached.arguments import MAX_LENGTH, NOT_UTF8, UNKNOWN, Command, CommandError
 from gossip.frontends.memcached.commands import CHUNKS_PER_VALUE, STORED_REPLY, CommandSpec, read, values
@@ -31,8 +33,7 @@ from gossip.keyspace.executor import NotBootstrapped
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.net.blocking import require_worker
-from gossip.net.connection import COALESCE_BYTES, Host
-from gossip.net.server import ConnectionClass
+from gossip.net.limits import COALESCE_BYTES
 from gossip.observability.metrics import OTHER_METHOD
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 

@@ -14,8 +14,10 @@ from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import CommandConnection
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk
+from gossip.frontends.connection.polled import Host
 from gossip.frontends.connection.port import Port
 from gossip.frontends.connection.protocol import BACKLOG, NO_MAJORITY, FastCommand
+from gossip.frontends.connection.server import ConnectionClass
 from gossip.frontends.connection.states import CLOSING, Event
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT, keys_of
 from gossip.frontends.redis.commands import strings
@@ -43,9 +45,8 @@ from gossip.frontends.redis.subscriber import Subscriber
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.write_record import MAX_WAIT_SECONDS, WAIT_SECONDS
 from gossip.net.blocking import require_worker
-from gossip.net.connection import COALESCE_BYTES, Host
 from gossip.net.errors import ClientGone
-from gossip.net.server import ConnectionClass
+from gossip.net.limits import COALESCE_BYTES
 from gossip.store.errors import WriteRefused
 
 _BEFORE_LOGIN = ("auth", "hello", "quit", "reset")

@@ -21,7 +21,7 @@ from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
 from gossip.net.blocking import require_worker
-from gossip.net.connection import COALESCE_BYTES
+from gossip.net.limits import COALESCE_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.work import is_slow_work

@@ -8,7 +8,6 @@
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
-from gossip.net.blocking import require_worker
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.reader import Reader
 from gossip.net.http.response import HttpError, Response, StreamResponse
@@ -25,13 +24,13 @@ class BodyLimit(NamedTuple):
     too_long: str
     """The message of the 413 error for a body over the limit, with `{}` as a placeholder for the limit."""
     buffered_bytes: int = SMALL_BODY_BYTES
-    """The event loop receives bodies of up to this many bytes before it calls the endpoint.
+    """The server receives bodies of up to this many bytes before it calls the endpoint.
 
-    For a longer body, the endpoint runs on a worker thread, and can refuse the request before the body is received.
+    The endpoint can refuse a request with a longer body before that is received.
     """
 
     def is_buffered(self, length: int) -> bool:
-        """Returns whether the event loop receives a body of `length` bytes completely before it calls the endpoint."""
+        """Returns whether the server receives a body of `length` bytes completely before it calls the endpoint."""
         return length <= self.bytes and length <= self.buffered_bytes
 
 
@@ -63,7 +62,7 @@ class Request:
 
     @property
     def client_ip(self) -> str:
-        """The client's IP address, for logs; empty if the client has already disconnected."""
+        """The client's IP address, for logs."""
         return self._reader.client_ip if self._reader else ""
 
     @property
@@ -74,14 +73,8 @@ class Request:
     @property
     def has_unread_body(self) -> bool:
         """Whether the request has a body that has not been read from the connection yet."""
-        return self._body is None and self.has_body
-
-    @property
-    def may_block(self) -> bool:
-        """Whether the request is being served on a worker thread, where waiting is allowed, and not on the
-        event loop.
-        """
-        return self._reader is not None and self._reader.may_block
+        framing = self.head.framing
+        return self._body is None and bool(framing.chunked or framing.length)
 
     def replace_query(self, query: bytes) -> None:
         """Gives the request another query, such as one with corrected spellings. The access log keeps the original."""
@@ -90,25 +83,23 @@ class Request:
     def acquire_memory(self, count: int) -> None:
         """Replaces the body's share of the memory budget by `count` bytes for the response. Raises HttpError 503.
 
-        The method frees the request body, so read the body first. It does nothing on the event loop, which must not
-        wait.
+        The method frees a body that has a share, so read the body first.
         """
-        if self._reader and self._reader.may_block:
-            if self._body:
-                self._body = b""
+        if self._body and len(self._body) > SMALL_BODY_BYTES:
+            self._body = b""
+        if self._reader:
             self._reader.acquire_memory(count)
 
     def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
 
         `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
-        while the request waits for memory, and `read` is then called again. That needs a worker thread.
+        while the request waits for memory, and `read` is then called again.
         """
         content = read()
         length = size(content)
         if length > SMALL_BODY_BYTES:
             del content
-            require_worker()
             self.acquire_memory(length)
             content = read()
         return content
@@ -120,7 +111,6 @@ class Request:
 
     def receive_if_empty(self) -> None:
         """Reads a chunked body if it is empty, for an endpoint that takes none. Any other body stays unread."""
-        require_worker()  # the first chunk may not have arrived yet
         try:
             self.receive_body()
         except HttpError as error:
@@ -146,23 +136,16 @@ class Request:
             self._body = reader.read_chunked(limit.bytes, limit.too_long)
             reader.release_memory(keep=len(self._body))
         else:
-            self._body = reader.read_body(framing.length)
+            self._body = reader.read_exactly(framing.length)
         return self._body
 
 
 class Endpoint(NamedTuple):
-    """A request handler, with the information that the server needs to limit the body and to hold the response back.
-
-    The handler is first called on the event loop. If it waits, takes more than a millisecond or streams its response,
-    it calls `require_worker` before it changes anything, and is then called again on a worker thread.
-    """
+    """A request handler, with the limit on its body. The handler runs on the connection's thread, and may block."""
 
     answer: Callable[[Request], Response]
     """The handler: returns the response to a request, or raises HttpError to answer with an error."""
     limit: BodyLimit = NO_BODY
-    waits: bool = False
-    """Whether the handler may return a response that is held back until an event, such as the acks of a write. Small
-    requests wait for the event on the event loop; others need a worker thread."""
     streams: bool = False
     """Whether the handler may raise StreamResponse, so that its response outlasts the request."""
 
@@ -173,7 +156,7 @@ class Endpoint(NamedTuple):
 
         def answer(request: Request) -> Response:
             try:
-                return self.answer(request).map_final(change)
+                return change(self.answer(request))
             except (HttpError, StreamResponse) as ended:
                 ended.map_response(change)
                 raise

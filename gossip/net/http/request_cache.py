@@ -44,30 +44,8 @@ class ShapeRules(NamedTuple):
     """By method and path without its key, such as `GET /map`: returns a query without the values that are ignored."""
 
 
-class Routing:
-    """The endpoint for a request head, and what else the connection needs to know about the head."""
-
-    __slots__ = ("body_length", "endpoint", "is_simple", "method_label")
-
-    def __init__(self, head: RequestHead, endpoint: Endpoint) -> None:
-        framing = head.framing
-        self.endpoint = endpoint
-        self.method_label = method_label(head.method)
-        """The request method, as the label that the metrics use."""
-        self.body_length = framing.length or 0
-        """The request's Content-Length in bytes; 0 if it has none."""
-        self.is_simple = (
-            head.minor >= 1
-            and head.method != "HEAD"
-            and framing.keep_alive
-            and not (framing.chunked or framing.expects_continue)
-            and (self.body_length == 0 or endpoint.limit.is_buffered(self.body_length))
-        )
-        """Whether the connection's fast path can serve the request: the body is small or absent, the response needs no
-        special framing, and the connection stays open."""
-
-
-RoutedHead = tuple[RequestHead, Routing]
+RoutedHead = tuple[RequestHead, Endpoint, str]
+"""A parsed head, its endpoint, and its method's label in the metrics."""
 _Heads = dict[bytes, RoutedHead]
 
 
@@ -92,7 +70,7 @@ class RequestCache:
         """Returns the result of `find` if a recent request had the very same head, as for a hot key; otherwise None."""
 
     def find(self, raw: bytes) -> RoutedHead:
-        """Returns a request's parsed head and its routing. Raises HttpError if the head is invalid."""
+        """Returns a request's parsed head, and where it leads. Raises HttpError if the head is invalid."""
         start = self._match_start(raw)
         if start is None or (end := start.end()) > self._limits.target_bytes:
             return self._parse_and_route(raw)
@@ -110,14 +88,14 @@ class RequestCache:
             found = self._parse_and_route(shape)
             if len(shape) <= _MAX_CACHED_HEAD_BYTES:
                 by_shape[shape] = found
-        (method, _, _, minor, headers, framing), routing = found
-        found = RequestHead(method, path, query, minor, headers, framing), routing
+        (method, _, _, minor, headers, framing), endpoint, label = found
+        found = RequestHead(method, path, query, minor, headers, framing), endpoint, label
         if not tracing_headers and len(raw) <= _MAX_CACHED_HEAD_BYTES:
             by_bytes[raw] = found
         return found
 
     def refresh(self) -> None:
-        """Clears the cache if the state that routing depends on has changed. Only the event loop calls this method."""
+        """Clears the cache if the state that routing depends on has changed. Only one thread calls this method."""
         version = self._get_version()
         if version != self._version:
             self._version = version
@@ -125,4 +103,4 @@ class RequestCache:
 
     def _parse_and_route(self, raw: bytes) -> RoutedHead:
         head = parse_head(raw, self._limits)
-        return head, Routing(head, self._route(head))
+        return head, self._route(head), method_label(head.method)

@@ -4,11 +4,9 @@ from collections.abc import Callable, Sequence
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from gossip.clock import MICROS, wall_micros
-from gossip.net.connection import ClientConnection
-from gossip.net.errors import Takeover
 
 OCTET_STREAM = "application/octet-stream"
 TEXT = "text/plain; charset=UTF-8"
@@ -21,26 +19,6 @@ _TWO_DIGITS = [f"{number:02}" for number in range(60)]
 Headers = tuple[tuple[str, str], ...]
 
 
-class AwaitedEvent(Protocol):
-    """An event that a response waits for, such as the acks of a write. The connection needs no thread meanwhile."""
-
-    def start(self, on_done: Callable[[], object] | None = None) -> float:
-        """Begins the wait, for example for a write's acks, and returns its deadline in monotonic seconds.
-
-        `on_done` is called, on any thread, if the wait ends before the deadline.
-        """
-
-    @property
-    def is_done(self) -> bool:
-        """Whether the wait, for example for acks, has ended."""
-
-    def complete(self) -> "Response":
-        """Blocks until the wait has ended, and returns the response to send.
-
-        Raises NeedsThread if the rest needs a worker thread, which must then call this again.
-        """
-
-
 class Response(NamedTuple):
     """A complete HTTP response: status, body, content type and further headers."""
 
@@ -50,40 +28,6 @@ class Response(NamedTuple):
     content_type: str = ""
     headers: Headers = ()
     """The response headers other than Content-Type, Content-Length, Connection and Date, as (name, value) pairs."""
-    pending: AwaitedEvent | None = None
-    """The event that supplies the final response in place of this one; None for a response that is final."""
-
-    def completed(self) -> "Response":
-        """Starts the wait in `pending`, such as for a write's acks, blocks until it ends, and returns the response.
-
-        The caller must not have called `pending.start`. Without `pending`, returns this response at once.
-        """
-        if self.pending is None:
-            return self
-        self.pending.start()
-        return self.pending.complete()
-
-    def map_final(self, change: Callable[["Response"], "Response"]) -> "Response":
-        """Returns the response that `change` makes of this one, or, if it waits for an event, of the final one."""
-        return change(self) if self.pending is None else self._replace(pending=_ChangeAfter(self.pending, change))
-
-
-class _ChangeAfter:
-    """Changes the response that another event completes. Implements `AwaitedEvent`."""
-
-    def __init__(self, event: AwaitedEvent, change: Callable[[Response], Response]) -> None:
-        self._event = event
-        self._change = change
-
-    def start(self, on_done: Callable[[], object] | None = None) -> float:
-        return self._event.start(on_done)
-
-    @property
-    def is_done(self) -> bool:
-        return self._event.is_done
-
-    def complete(self) -> Response:
-        return self._change(self._event.complete())
 
 
 def text_response(status: int, line: str, headers: Headers = ()) -> Response:
@@ -132,15 +76,13 @@ class Feed(Protocol):
         """Releases the resources of this source of a streamed body, after the stream has ended."""
 
 
-class StreamResponse(Takeover):
+class StreamResponse(Exception):
     """A response whose body is streamed chunk by chunk. `Streamer.open` creates it, and endpoints raise it."""
 
-    def __init__(
-        self, response: Response, feed: Feed, start: Callable[[ClientConnection, "StreamResponse"], None]
-    ) -> None:
+    def __init__(self, response: Response, feed: Feed, start: Callable[[Any, Any, "StreamResponse"], None]) -> None:
         """Creates a streamed response with the status and headers of `response`, and the body from `feed`.
 
-        A worker thread calls `start` to hand the connection over to the streaming thread.
+        `start` gets the server, the connection and this response, and hands them over to the streaming thread.
         """
         super().__init__()
         self.response = response
@@ -150,10 +92,6 @@ class StreamResponse(Takeover):
         self.chunked = True
         """Whether the body uses chunked transfer encoding. For HTTP/1.0 clients, closing the connection ends it
         instead.
-        """
-        self._connection: ClientConnection | None = None
-        """The client connection on which the response is streamed. It is set only until the streaming thread takes
-        over.
         """
 
     def map_response(self, change: Callable[[Response], Response]) -> None:
@@ -171,20 +109,6 @@ class StreamResponse(Takeover):
             response = response._replace(headers=(*response.headers, ("Transfer-Encoding", "chunked")))
         self.chunked = chunked
         self.head = encode_head(response, None, "close" if closes else "")
-
-    def attach(self, connection: ClientConnection) -> None:
-        """Names the connection that `take_over` passes to the streaming thread."""
-        self._connection = connection
-
-    def take_over(self) -> None:
-        """Passes the connection that requested this response to the thread that sends all streamed responses.
-
-        The worker thread that handled the request calls this method once it has stopped using the connection.
-        """
-        # The connection and the traceback's frames refer to this response, and would form reference cycles.
-        connection, self._connection, self.__traceback__ = self._connection, None, None
-        assert connection is not None
-        self.start(connection, self)
 
 
 def encode_head(response: Response, length: int | None, connection: str = "") -> bytes:

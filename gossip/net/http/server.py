@@ -1,24 +1,54 @@
-"""The `ThreadingHTTPServer` that serves the map API and the peer port.
+"""The `ThreadingHTTPServer` of the client port, the peer port and the health port.
 
-The server runs the event loop of `gossip.net.server` instead of a thread per connection, and uses
-`gossip.net.http.connection` instead of a `BaseHTTPRequestHandler`. In Python, a thread switch or the standard library's
-parser takes longer than a whole GET.
+The standard library's `serve_forever` accepts the clients. Its hooks add the connection limit (`gossip.net.capacity`),
+take the threads from a pool, and leave streamed responses to the streamer, so that they hold no thread.
 """
 
-from collections.abc import Callable
+import logging
+import socket
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from functools import partial
 from http.server import ThreadingHTTPServer
+from typing import Any
 
-from gossip.net.http.connection import HttpConnection
+from gossip.clock import MonotonicSeconds
+from gossip.net.capacity import AcceptDecision, Capacity, defer_accept, max_rejected
+from gossip.net.http.connection import Connection, ServerTls
+from gossip.net.http.handler import RequestHandler
+from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Router
 from gossip.net.http.request_cache import RequestCache, ShapeRules
-from gossip.net.limits import Limits, MemoryBudgets
-from gossip.net.server import ConnectionClass, Server
-from gossip.net.tls import ServerTls
-from gossip.observability.metrics import RequestMetrics
+from gossip.net.http.response import text_response
+from gossip.net.http.turnstile import Turnstile
+from gossip.net.limits import SMALL_BODY_BYTES, Limits
+from gossip.net.listen import is_listening
+from gossip.net.listener import SWEEP_SECONDS, TOO_MANY_CONNECTIONS, Listener
+from gossip.net.wake_ups import defer_wake_ups
+from gossip.observability.metrics import OTHER_METHOD
+from gossip.parsing.address import Address
+
+_RETRY_SECONDS = 0.01
+"""The most seconds between two attempts to accept at the limit."""
+
+_MAX_DISCARDING_READS = 64
+"""The most reads with which one sweep discards the input of a rejected client."""
+
+_MAX_LOGGED_CHARACTERS = 200
+"""The access log truncates a request's path, and its query, to this many characters."""
+
+_REJECTION = text_response(503, TOO_MANY_CONNECTIONS, (("Retry-After", "1"),))
+
+log = logging.getLogger("gossipcar.serving")
+access_log = logging.getLogger("gossipcar.access")
 
 
-class HttpServer(Server, ThreadingHTTPServer):
-    """A listening socket for HTTP, with its router and its cache of parsed requests."""
+class HttpServer(Listener, ThreadingHTTPServer):
+    """A listening socket for HTTP, with a thread for each connection. In the hooks, a *request* is a `Connection`."""
 
     def __init__(
         self,
@@ -26,23 +56,171 @@ class HttpServer(Server, ThreadingHTTPServer):
         port: int,
         route: Router,
         limits: Limits,
-        requests: RequestMetrics | None = None,
-        connection_class: ConnectionClass = HttpConnection,
+        handler_class: Callable[[Any, Any, Any], RequestHandler] = RequestHandler,
         tls: ServerTls | None = None,
         route_version: Callable[[], object] = lambda: None,
         shapes: ShapeRules = ShapeRules(),  # noqa: B008 - immutable
-        memory_budgets: MemoryBudgets | None = None,
-        before_serving: Callable[[], object] = lambda: None,
+        turnstile: Turnstile | None = None,
+        logs_access: bool = False,
+        **options: Any,
     ) -> None:
         """Binds the socket and listens. Raises OSError.
 
         `route_version` returns the state that `route` depends on besides the request head; the request cache is cleared
-        when that state changes. `shapes` names the parts of a target that `route` doesn't depend on. `Server` explains
-        the other arguments.
+        when that state changes. `shapes` names the parts of a target that `route` doesn't depend on. `options` are the
+        further arguments of `Listener`.
         """
         self.request_cache = RequestCache(route, limits, route_version, shapes)
-        super().__init__(host, port, limits, connection_class, requests, tls, memory_budgets, before_serving)
+        self.tls = tls
+        self.turnstile = turnstile
+        self.begin_work = turnstile.enter if turnstile else defer_wake_ups
+        """Prepares the calling thread for a request that has arrived. It must then call `send_wake_ups`."""
+        self._logs_access = logs_access
+        self._capacity = Capacity(limits)
+        self._rejected: deque[tuple[socket.socket, MonotonicSeconds]] = deque()
+        """The sockets of rejected clients, oldest first, with the time until which they can read their error."""
+        self._has_closed = threading.Event()
+        self._next_sweep = 0.0
+        super().__init__(host, port, limits, handler_class, **options)
+        if limits.queues_clients:
+            defer_accept(self.socket, limits.idle_seconds)
+
+    def stop(self) -> None:
+        self.stopping = True
+        if self.alive:
+            # This connection is never accepted, so `serve_forever` stays awake until it sees the shutdown.
+            is_listening(str(self.server_address[0]), self.port)
+            self.shutdown()
+        self.server_close()
+        self._close_rejected(keep=0)
+        self.threads.close()
+        for connection in self._open.copy().values():
+            connection.end()
+
+    # The hooks that `serve_forever` calls
+
+    def get_request(self) -> tuple[Any, Any]:
+        """Accepts the next client. Raises OSError if it stays in the listen backlog, or is rejected."""
+        decision = self._make_room()
+        try:
+            client, address = super().get_request()
+        except OSError as error:
+            if self._lacks_files(error):
+                time.sleep(SWEEP_SECONDS)  # retrying would spin
+            raise
+        takes_spare_file = self._takes_spare_file(client, decision)
+        is_rejected = takes_spare_file or decision is AcceptDecision.REJECT
+        if self.tls and not is_rejected:
+            client = self.tls.context().wrap_socket(client, server_side=True, do_handshake_on_connect=False)
+        is_overflow = self.connections >= self.limits.connections
+        connection = Connection(client, address, self.limits, self.memory_budgets.for_client(address), is_overflow)
+        if is_rejected:
+            self._reject(connection, max_others=0 if takes_spare_file else max_rejected(self.limits))
+            raise ConnectionRefusedError
+        self._open[client] = connection
+        return connection, address
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        self.threads.submit(partial(self.process_request_thread, request, client_address))
 
     def service_actions(self) -> None:
-        """Drops outdated routes from the request cache. The event loop calls this method about twice a second."""
-        self.request_cache.refresh()
+        if self.threads.is_exhausted:
+            self._end(self._capacity.to_free_thread([*self._open.copy().values()]))
+        if (now := time.monotonic()) >= self._next_sweep:
+            self._next_sweep = now + SWEEP_SECONDS / 2
+            self.threads.grow()
+            self.request_cache.refresh()
+            self._close_rejected(keep=sum(now < until for _, until in self._rejected))
+            for client, _ in self._rejected:
+                _discard_input(client)
+
+    # The hooks that a connection's thread calls
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exc_info()[1], OSError):
+            log.exception("connection failed")
+
+    def shutdown_request(self, request: Any) -> None:
+        if stream := request.take_stream():
+            stream.start(self, request, stream)
+        else:
+            self.close_request(request)
+
+    def close_request(self, request: Any) -> None:
+        self._open.pop(request.socket, None)
+        request.close()
+        self._has_closed.set()
+
+    # What handlers call
+
+    def note_response(
+        self,
+        connection: Connection,
+        head: RequestHead | None,
+        label: str,
+        status: int,
+        started: MonotonicSeconds,
+        body: Sequence[bytes] | None = None,
+    ) -> None:
+        """Counts a response by its method's `label`, and writes the access log. A stream has no `body`."""
+        self.requests.count(label, status)
+        if not self._logs_access:
+            return
+        fields: dict[str, object] = {"method": head.method, "path": _truncate(head.path)} if head else {}
+        if head and head.query:
+            fields["query"] = _truncate(head.query)
+        fields["status"] = status
+        if body is not None:
+            fields["bytes"] = sum(map(len, body))
+        fields["ms"] = round((time.monotonic() - started) * 1000, 3)
+        access_log.info("request", extra={**fields, "client": str(Address(*connection.address[:2]))})
+
+    # The connection limit
+
+    def _make_room(self) -> AcceptDecision:
+        """Returns the verdict on the next client. If it must wait, raises BlockingIOError after a moment."""
+        if self.stopping:
+            raise BlockingIOError
+        self._has_closed.clear()
+        # `Capacity` copies the view in one step, which other threads can't interrupt.
+        decision, to_close = self._capacity.decide(self.connections, self._open.values(), self.threads.is_exhausted)
+        self._end(to_close)
+        if decision is AcceptDecision.WAIT:
+            self._has_closed.wait(_RETRY_SECONDS)
+            raise BlockingIOError
+        return decision
+
+    def _end(self, connections: Iterable[Connection]) -> None:
+        for connection in connections:
+            self._open.pop(connection.socket, None)
+            connection.end()
+
+    def _reject(self, connection: Connection, max_others: int) -> None:
+        """Refuses a new client with 503. Only the latest `max_others` rejected connections stay open beside it."""
+        if self.tls:  # an error can't be sent before the TLS handshake
+            connection.close()
+            return
+        now = time.monotonic()
+        self.note_response(connection, None, OTHER_METHOD, _REJECTION.status, now, _REJECTION.body)
+        connection.send_last(_REJECTION)
+        self.requests.time(now)
+        self._close_rejected(keep=max_others)
+        self._rejected.append((connection.socket, now + self.limits.drain_seconds))
+
+    def _close_rejected(self, keep: int) -> None:
+        while len(self._rejected) > keep:
+            client, _ = self._rejected.popleft()
+            _discard_input(client)
+            client.close()
+
+
+def _discard_input(client: socket.socket) -> None:
+    """Reads what a rejected client has sent. Many clients read the response only after sending their whole request."""
+    with suppress(OSError):
+        for _ in range(_MAX_DISCARDING_READS):
+            if not client.recv(SMALL_BODY_BYTES):
+                return
+
+
+def _truncate(target: bytes) -> str:
+    return target[:_MAX_LOGGED_CHARACTERS].decode(errors="replace")

@@ -21,11 +21,13 @@ from functools import partial
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import NamedTuple
 
-from gossip.net.connection import ClientConnection
 from gossip.net.http.backlog import Backlog, SendQueue
+from gossip.net.http.connection import Connection
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.response import Feed, HttpError, Response, StreamResponse
-from gossip.net.polling import MAX_SOCKETS, Waker, wake_after_turn
+from gossip.net.http.server import HttpServer
+from gossip.net.polling import MAX_SOCKETS, Waker
+from gossip.net.wake_ups import wake_soon
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.pacing import Pacer, tokens_for
@@ -53,7 +55,8 @@ class Stream:
 
     def __init__(
         self,
-        connection: ClientConnection,
+        server: HttpServer,
+        connection: Connection,
         response: StreamResponse,
         now: float,
         feed_bytes: int = 0,
@@ -66,6 +69,7 @@ class Stream:
         """
         self.feed_bytes = feed_bytes
         self.queue = queue
+        self.server = server
         self.connection = connection
         self.socket = connection.socket
         self.feed = response.feed
@@ -188,7 +192,7 @@ class Streamer:
         disconnected.
 
         The streaming thread calls `collect` to fetch new updates before it asks the streams for their next chunks.
-        `collect` returns their number. `messages` has the texts for errors and log lines.
+        `collect` returns how many of them concern a stream. `messages` has the texts for errors and log lines.
         """
         self._collect = collect
         self._limit = min(limit, MAX_SOCKETS - 1)  # one socket is the waker's
@@ -227,7 +231,7 @@ class Streamer:
     def open(
         self, head: RequestHead, response: Response, feed: Feed, feed_bytes: int = 0, queue: SendQueue | None = None
     ) -> StreamResponse:
-        """Returns the StreamResponse that an endpoint raises, on a worker thread, to stream a body to its client.
+        """Returns the StreamResponse that an endpoint raises to stream a body to its client.
 
         `feed` produces the body's chunks, and `feed_bytes` is the memory for the keys or channels that it watches. The
         client is disconnected if its send queue `queue` is evicted. Raises HttpError 503 if there are too many streams,
@@ -252,7 +256,7 @@ class Streamer:
         if not self._has_changes:
             self._pacer.pause(time.monotonic(), _PAUSE_SECONDS)
             self._has_changes = True
-        wake_after_turn(self._waker.wake)
+        wake_soon(self._waker.wake)
 
     def reschedule(self) -> None:
         """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
@@ -275,16 +279,21 @@ class Streamer:
         self._thread = thread
 
     def _add(
-        self, feed_bytes: int, queue: SendQueue | None, connection: ClientConnection, response: StreamResponse
+        self,
+        feed_bytes: int,
+        queue: SendQueue | None,
+        server: HttpServer,
+        connection: Connection,
+        response: StreamResponse,
     ) -> None:
-        """Hands a connection from a worker thread to the streaming thread, or closes it if the streamer is stopping."""
+        """Hands a connection from its own thread to the streaming thread, or closes it if the streamer is stopping."""
         with self._lock:
             if not self._stopping:
-                self._new.append(Stream(connection, response, time.monotonic(), feed_bytes, queue))
+                self._new.append(Stream(server, connection, response, time.monotonic(), feed_bytes, queue))
                 self._waker.wake()
                 return
         response.feed.close()
-        connection.server.close_connection(connection)
+        server.close_request(connection)
 
     def _run(self) -> None:
         while not self._stopping:
@@ -306,7 +315,7 @@ class Streamer:
             else:
                 self._check_input(stream)
         now = time.monotonic()
-        if now >= self._collect_at:
+        if now >= min(self._collect_at, self._alarm_at):  # a feed that is due tells its client the latest position
             self._send_batch(now)
         else:
             self._serve_streams(now, collected=False)
@@ -314,12 +323,13 @@ class Streamer:
     def _send_batch(self, now: float) -> None:
         self._has_changes, chunks_before = False, self._chunks_sent
         changes = self._collect() if self._streams else 0
-        self._serve_streams(now, collected=True)
-        self._pacer.charge(now, tokens_for(self._chunks_sent - chunks_before, changes))
-
-    def _serve_streams(self, now: float, collected: bool) -> None:
         if now >= self._alarm_at:
             self._wake_overdue(now)
+        self._serve_streams(now, collected=True)
+        if changes:
+            self._pacer.charge(now, tokens_for(self._chunks_sent - chunks_before, changes))
+
+    def _serve_streams(self, now: float, collected: bool) -> None:
         for stream in [*self._awake]:
             if stream.queue and stream.queue.is_evicted:
                 log.warning(self._messages.evicted)
@@ -357,7 +367,7 @@ class Streamer:
         return None if deadline == _NEVER else max(0.0, deadline - now)
 
     def _handle_wake(self, now: float) -> None:
-        """Handles a wake-up of the streaming thread: starts the streams that worker threads have handed over."""
+        """Handles a wake-up of the streaming thread: starts the streams that were handed over."""
         self._waker.clear()
         if not self._new:
             return
@@ -377,7 +387,7 @@ class Streamer:
             while stream.send(now):
                 if stream.feed.ended:
                     self._remove(stream)
-                    stream.connection.server.serve_in_thread(stream.connection)
+                    stream.server.process_request(stream.connection, stream.connection.address)
                     return
                 chunk = stream.feed.next_chunk(now)
                 if not chunk:
@@ -433,7 +443,7 @@ class Streamer:
 
     def _disconnect(self, stream: Stream) -> None:
         self._remove(stream)
-        stream.connection.server.close_connection(stream.connection)
+        stream.server.close_request(stream.connection)
 
     def _remove(self, stream: Stream) -> None:
         stream.unregister(self._selector)

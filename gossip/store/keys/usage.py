@@ -80,7 +80,7 @@ class Usage(NamedTuple):
 def measure_usage(store: Store, top: int = 20) -> Usage:
     """Walks the store, and returns its usage with the `top` largest prefixes and keys.
 
-    Takes a few seconds per million keys, so it must run on a worker thread.
+    Takes a few seconds per million keys.
     """
     total, groups, largest = KeyTotals(), dict[bytes, KeyTotals](), list[LargeKey]()
     cursor = 0

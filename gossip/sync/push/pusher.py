@@ -53,12 +53,12 @@ PUBLICATIONS = Pace(0.01, tokens=2)
 """Each batch of publications occupies one of a few internal keys for a while. A faster pace would use them all up."""
 
 FIRST_WRITE_SECONDS = 0.001
-"""Seconds by which a first write waits for the rest of its request, in two cases. A worker needs the time to claim the
-key of a write that waits for acks, or the value would be sent twice. And where relays rule bursts out, the next writes
-would wait for a whole pause."""
+"""Seconds by which a first write waits for the rest of its request, in two cases. A request that wakes the replicator
+early needs the time to claim the key of a write that waits for acks, or the value would be sent twice. And where relays
+rule bursts out, the next writes would wait for a whole pause."""
 
 ALONE_PAUSE = 0.1
-"""Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the event loop."""
+"""Seconds between two checks for writes to push while there are no peers. Each takes the GIL from the clients."""
 
 FAILING_PEER_SECONDS = 0.3
 """Seconds that a peer whose latest request has failed gets to ack a small push. A peer that hangs then doesn't hold up
@@ -146,7 +146,7 @@ class Pusher:
         self._pacer = Pacer()
         self._held_until: MonotonicSeconds = 0.0
         """Until when no push starts, not even in a burst: as before a retry, or while there are no peers."""
-        self._waker_is_worker = False
+        self._is_woken_mid_request = False
         self._bulk_until = 0.0
         self._own: set[_Broadcast] = set()
         """Broadcasts of this node's writes that wait for acks."""
@@ -183,9 +183,9 @@ class Pusher:
         self._metrics.pushes_dropped.add()
         return False
 
-    def note_waker(self, is_worker: bool) -> None:
-        """Notes whether a worker wakes the replicator. Unlike an event loop, it does so mid-request. Thread-safe."""
-        self._waker_is_worker = is_worker
+    def note_waker(self, is_mid_request: bool) -> None:
+        """Notes whether a write wakes the replicator before its request has ended. Thread-safe."""
+        self._is_woken_mid_request = is_mid_request
 
     def in_bulk_load(self) -> bool:
         """Returns whether this node or a peer probably has many more writes to push. Thread-safe."""
@@ -237,7 +237,7 @@ class Pusher:
         if not self._has_unsent:
             return math.inf
         self.is_scheduled = True
-        if not was_scheduled and (self._waker_is_worker or self._needs_relays):
+        if not was_scheduled and (self._is_woken_mid_request or self._needs_relays):
             self._held_until = max(self._held_until, now + FIRST_WRITE_SECONDS)
         if now < (due := self._due_at(now)):
             return due

@@ -14,8 +14,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from gossip.clock import MonotonicSeconds
-from gossip.net.blocking import may_block
-from gossip.net.polling import taking_turns, wake_after_turn
+from gossip.net.wake_ups import defer_wake_ups, defers_wake_ups, send_wake_ups, wake_soon
 from gossip.parsing.address import Address
 from gossip.pubsub.bridge import Bridge
 from gossip.store.store import Store
@@ -84,7 +83,7 @@ class Replicator(Daemon):
         self._pusher = Pusher(store, bridge, broadcaster, client, links, self._group_commit)
         self.in_bulk_load = self._pusher.in_bulk_load
         self._step_atomic: Step = lambda _: math.inf
-        self.wake = partial(wake_after_turn, links.wake)
+        self.wake = partial(wake_soon, links.wake)
         """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = False
         self._stepped = threading.Condition()
@@ -140,20 +139,22 @@ class Replicator(Daemon):
 
     def _wake_pusher(self) -> None:
         if not self._pusher.is_scheduled:
-            self._pusher.note_waker(is_worker=may_block())
+            self._pusher.note_waker(is_mid_request=not defers_wake_ups())
             self.wake()
 
     def _run(self) -> None:
-        with taking_turns() as end_turn:
-            while not self._stopping.is_set():
-                try:
-                    end_turn()  # acked clients don't wait for the step, which may encode a bulk load
-                    until = self._step()
-                    end_turn()
-                    self._links.poll(until)
-                except Exception:  # a bug may cost some messages, but must not end the replicator thread
-                    log.exception("pushing updates failed")
-                    time.sleep(_PAUSE_AFTER_BUG)
+        while not self._stopping.is_set():
+            try:
+                defer_wake_ups()
+                until = self._step()
+                send_wake_ups()
+                defer_wake_ups()
+                self._links.poll(until)
+                send_wake_ups()  # acked clients don't wait for the next step, which may encode a bulk load
+            except Exception:  # a bug may cost some messages, but must not end the replicator thread
+                log.exception("pushing updates failed")
+                time.sleep(_PAUSE_AFTER_BUG)
+        send_wake_ups()
         self._links.close()
 
     def _step(self) -> float:

@@ -22,7 +22,7 @@ from gossip.sync.wire import codec
 from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, NO_RELAY, DeltaCommit, Message, NodeMeta
 
 MAX_BRIEF_BYTES = 32 * 1024
-"""The most bytes of keys, values and attributes in a brief answer, which an event loop has time for."""
+"""The most bytes of keys, values and attributes in a brief answer, which needs no share of the memory budget."""
 
 MAX_KNOWN_METADATA, MAX_KNOWN_METADATA_BYTES = 1_000, 1_000
 """Number and size limits of known metadata."""

@@ -500,19 +500,19 @@ Answering a message of this size takes about 0.1 s, so slow nodes answer in time
 
 
 SMALL_MESSAGE_BYTES, SMALL_MESSAGE_ENTRIES = 32 * 1024, 200
-"""The limits of a small push, which is sent uncompressed, and answered on the peer's event loop. More entries would
-hold that loop for over 3 ms, and they compress well."""
+"""The limits of a small push, which is sent uncompressed, and doesn't wait for a peer's larger messages. More entries
+take over 3 ms to merge, and they compress well."""
 
 
 MAX_DELTA_ENTRIES = SMALL_MESSAGE_ENTRIES
 """The most entries of a commit with deltas."""
 
 SMALL_REBUILT_BYTES = 1024 * 1024
-"""The most bytes that the event loop rebuilds from the deltas of a small push, which takes under a millisecond."""
+"""The most bytes that a peer rebuilds from the deltas of a small push, which takes under a millisecond."""
 
 
 def is_small(push: Message) -> bool:
-    """Whether a push is meant for the peer's event loop."""
+    """Whether a push is within the limits of a small push."""
     return 0 < len(push.encoded) <= SMALL_MESSAGE_BYTES and len(push.entries) <= SMALL_MESSAGE_ENTRIES
 
 

@@ -133,7 +133,7 @@ class Transport(BaseHandler):
 
         The `Challenge` identifies the request. The response's signature must cover it, which `decode_response` checks.
         It is None without signing. `nonces` generates the single-use numbers that protect this connection's requests
-        from replay. A small push stays uncompressed, so that the peer's event loop merges it without a worker thread.
+        from replay. A small push stays uncompressed, so that it doesn't wait for the peer's larger messages.
         So does a push without a cached encoding, whose large values are not copied.
         """
         compressed = None

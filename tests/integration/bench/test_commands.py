@@ -23,6 +23,7 @@ TINY_RUNS = {
     "deltas": TINY,
     "bursts": [str(ROOT), "--only=misses"],
     "compare": [str(ROOT), "--samples=1"],
+    "saturation": [f"--beside={ROOT}", *TINY],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
     "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],

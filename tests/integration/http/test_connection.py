@@ -5,7 +5,6 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.net.http.connection import LoggedConnection
 from gossip.net.http.request import Request
 from gossip.net.http.response import Response
 from gossip.net.limits import Limits
@@ -19,7 +18,7 @@ from tests.unit.net.http.serving import (
     bodies,
     connect,
     connect_with_small_buffer,
-    let_time_pass,
+    response_as_time_passes,
     send_apart,
     serving,
     statuses,
@@ -50,9 +49,10 @@ def test_client_that_sends_an_unwanted_body_receives_the_response() -> None:
 def test_slow_client_is_disconnected(raw: bytes, expected: list[int], process_clock) -> None:
     with serving() as server, connect(server) as client:
         send_apart(server, client, [raw])
-        for _ in range(2):
-            let_time_pass(server, process_clock, 75)
-        assert statuses(receive_all(client)) == expected
+        responses = b""
+        while received := response_as_time_passes(client, process_clock, 75):
+            responses += received
+        assert statuses(responses) == expected
 
 
 def test_pipelined_requests_are_only_answered_as_fast_as_the_client_reads() -> None:
@@ -85,10 +85,8 @@ def test_client_cannot_extend_the_time_limit_by_reading_slowly() -> None:
 
 def test_access_log_counts_the_time_that_a_request_takes_to_arrive(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "gossipcar.access")
-    with serving(connection_class=LoggedConnection) as server, connect(server) as client, connect(server) as other:
-        client.sendall(LAST_PUT[:-1])
-        other.sendall(GET)
-        assert other.recv(1000), "the event loop has received the beginning"
+    with serving(logs_access=True) as server, connect(server) as client:
+        send_apart(server, client, [LAST_PUT[:-1]])
         time.sleep(0.2)
         client.sendall(LAST_PUT[-1:])
         assert statuses(receive_all(client)) == [200]

@@ -84,7 +84,6 @@ def test_write_that_waits_for_all_is_at_all_nodes_when_it_is_acknowledged(nodes:
 
 
 def test_pipelined_reads_of_a_large_hash_are_each_answered_once() -> None:
-    """A large hash makes the node restart the request on a worker thread."""
     value = base64.b64encode(Fields.of({b"%d" % number: b"v" for number in range(5000)}).encoded).decode()
     record = {"key": "hash", "base64": value, "contentType": "application/x-gossipcar-hash"}
     expected = json.dumps({str(number): "v" for number in range(5000)}).encode()

@@ -15,13 +15,18 @@ from tests.unit.net.http.serving import (
     bodies,
     connect,
     counted,
-    echo,
-    echo_in_thread,
-    let_time_pass,
+    response_as_time_passes,
     send_apart,
     serving,
     statuses,
 )
+
+
+def let_time_pass(clock, seconds: float) -> None:
+    """Moves the `process_clock`, and gives the connection's thread time to sleep before, and to look afterwards."""
+    time.sleep(0.05)
+    clock.now += seconds
+    time.sleep(0.05)
 
 
 def test_client_that_does_not_continue_is_refused() -> None:
@@ -54,7 +59,7 @@ def test_body_has_as_much_time_as_the_head(process_clock) -> None:
     with serving(limits=Limits(request_seconds=10)) as server, connect(server) as client:
         for chunk in (LAST_PUT[:10], LAST_PUT[10:-3]):
             send_apart(server, client, [chunk])
-            let_time_pass(server, process_clock, 9)
+            let_time_pass(process_clock, 9)
         client.sendall(LAST_PUT[-3:])
         assert bodies(receive_all(client)) == [b"value"]
 
@@ -62,8 +67,7 @@ def test_body_has_as_much_time_as_the_head(process_clock) -> None:
 def test_partial_request_is_not_an_idle_connection(process_clock) -> None:
     with serving(limits=Limits(idle_seconds=1)) as server, connect(server) as client:
         send_apart(server, client, [LAST_PUT[:-3]])
-        for _ in range(2):
-            let_time_pass(server, process_clock, 2)
+        let_time_pass(process_clock, 4)
         client.sendall(LAST_PUT[-3:])
         assert bodies(receive_all(client)) == [b"value"]
 
@@ -71,9 +75,7 @@ def test_partial_request_is_not_an_idle_connection(process_clock) -> None:
 def test_connection_with_half_an_empty_line_is_idle(process_clock) -> None:
     with serving(limits=Limits(idle_seconds=20, request_seconds=10)) as server, connect(server) as client:
         send_apart(server, client, [b"\r", b"\n"])
-        for _ in range(2):
-            let_time_pass(server, process_clock, 20)
-        assert receive_all(client) == b""
+        assert response_as_time_passes(client, process_clock, 20) == b""
 
 
 @pytest.mark.parametrize("step", [1, 7, 1000])
@@ -96,16 +98,15 @@ def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
     assert statuses(response) == [431]
 
 
-@pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["on the event loop", "on a worker"])
-def test_duration_includes_the_arrival_of_all_chunks_but_no_idle_time(endpoint, process_clock, monkeypatch):
+def test_duration_includes_the_arrival_of_all_chunks_but_no_idle_time(process_clock, monkeypatch):
     monkeypatch.setattr("gossip.observability.metrics.monotonic", process_clock)
-    with serving(endpoint) as server, connect(server) as client:
-        for count in (2, 4):
+    with serving() as server, connect(server) as client:
+        for count in (1, 2):
             process_clock.now += 5
-            send_apart(server, client, [PUT[:-1]])
-            counted(server, count - 1)
+            client.sendall(EXPECTING_PUT.replace(b"close", b"keep-alive"))
+            assert statuses(client.recv(1000)) == [100]
             process_clock.now += 0.25
-            client.sendall(PUT[-1:])
+            client.sendall(b"value")
             assert statuses(client.recv(1000)) == [200]
             counted(server, count)
         durations, seconds = server.requests.durations

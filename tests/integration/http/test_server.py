@@ -21,7 +21,6 @@ from tests.unit.net.http.serving import (
     bodies,
     connect,
     counted,
-    endpoint_of,
     serving,
     statuses,
     talk,
@@ -46,7 +45,7 @@ def test_stop_lets_the_current_response_finish() -> None:
     assert b"Connection: close" in response
 
 
-def test_event_loop_does_not_spin_without_file_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_server_does_not_spin_without_file_descriptors(monkeypatch: pytest.MonkeyPatch) -> None:
     attempts: list[int] = []
 
     def accept(server: object) -> None:
@@ -60,18 +59,18 @@ def test_event_loop_does_not_spin_without_file_descriptors(monkeypatch: pytest.M
         assert len(attempts) < 10
 
 
-def test_worker_threads_are_reused() -> None:
-    names: set[str] = set()
+def test_threads_are_reused() -> None:
+    threads = set()
 
     def note_thread(request: Request) -> Response:
-        names.add(threading.current_thread().name)
+        threads.add(threading.current_thread())
         return Response(200)
 
-    with serving(endpoint_of(note_thread, blocks=True)) as server:
+    with serving(note_thread) as server:
         for _ in range(20):
             assert statuses(talk(server, LAST_GET)) == [200]
             time.sleep(0.01)
-    assert len(names) < 10
+    assert len(threads) < 10
 
 
 def test_requests_are_counted_by_method_and_status() -> None:
@@ -93,11 +92,10 @@ def test_first_request_after_an_idle_time_gets_the_current_route() -> None:
     server = HttpServer("127.0.0.1", 0, route, Limits(), route_version=lambda: len(routes))
     server.start()
     try:
-        for expected in ("old", "new"):
-            with connect(server) as client:
-                client.sendall(GET)
-                assert client.recv(1000).endswith(expected.encode())
-            time.sleep(0.6)  # the event loop looks for changes every 0.5 s while it has connections
-            routes.append("new")
+        assert bodies(talk(server, LAST_GET)) == [b"old"]
+        time.sleep(0.6)
+        routes.append("new")
+        time.sleep(0.6)  # the server looks for changes every 0.5 s
+        assert bodies(talk(server, LAST_GET)) == [b"new"]
     finally:
         server.stop()

@@ -60,7 +60,7 @@ def sending(port: int) -> Iterator[Senders]:
     [HEAD, b"PUT /map?k=b HTTP/1.1\r\nHost: localhost\r\nContent-Length: 60000\r\n\r\n" + bytes(50_000)],
     ids=["half a head", "half a small body"],
 )
-def test_400_partial_requests_start_no_threads(begun: bytes) -> None:
+def test_400_partial_requests_keep_no_client_out_and_release_their_threads(begun: bytes) -> None:
     with RunningNode() as node, requests.Session() as session, ExitStack() as stack:
         node.put("a", b"1")
         threads = Path(f"/proc/{node.process.pid}/task")
@@ -68,7 +68,8 @@ def test_400_partial_requests_start_no_threads(begun: bytes) -> None:
         for _ in range(400):
             stack.enter_context(connect(node.client_port)).sendall(begun)
         assert session.get(f"{node.url}/map?k=a", timeout=10).text == "a=1\n"
-        assert len([*threads.iterdir()]) <= before + 2
+        stack.close()
+        wait_until(lambda: len([*threads.iterdir()]) <= before + 2, 30)
 
 
 def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:

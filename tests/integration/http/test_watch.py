@@ -1,17 +1,23 @@
 """Watching real nodes: each change is delivered once and in order, whichever node it was made at."""
 
+import itertools
 import os
 import signal
 import threading
+import time
 from contextlib import ExitStack
 
 import requests
 
+from gossip.store.changes import MAX_CHANGES
+from gossip.store.entries.entry import Entry
 from tests.support.cluster import cluster
+from tests.support.fakes import NOON
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import Resources, connect
 from tests.support.timeouts import ENDLESS
 from tests.support.watcher import Watcher
+from tests.unit.frontends.http.api import Api
 
 MIB = 2**20
 
@@ -90,3 +96,29 @@ def test_stopping_node_delivers_the_last_write_to_watchers_in_time() -> None:
         os.kill(node.process.pid, signal.SIGTERM)
         assert [watcher.keys_until_end() for watcher in watchers] == [["small"]] * 50
         assert node.process.wait(30) == 0, "it does not wait for the stuck watcher"
+
+
+def test_unwatched_keys_take_no_tokens_from_a_watcher(monkeypatch) -> None:
+    monkeypatch.setattr("gossip.net.http.streaming._PAUSE_SECONDS", 3600)
+    monkeypatch.setattr("gossip.pacing.TOKENS_PER_SECOND", 1 / 3600)
+    api = Api()
+    with api.serving("clients") as (server, *_), Watcher(f"http://127.0.0.1:{server.port}", "?k=flag") as watcher:
+        for turn in range(5):
+            for number in range(10):
+                api.store.put(b"session%d" % number, b"v")
+                time.sleep(0.002)
+            api.store.put(b"flag", b"%d" % turn)
+            assert watcher.next().data["value"] == str(turn)
+
+
+def test_watcher_of_a_quiet_key_outlasts_the_log_of_changes() -> None:
+    def write_others() -> None:
+        api.store.merge((b"other%d" % next(numbers), Entry(NOON, 2, b"v")) for _ in range(MAX_CHANGES + 1))
+
+    api, numbers = Api(), itertools.count()
+    with api.serving("clients") as (server, *_), Watcher(f"http://127.0.0.1:{server.port}", "?k=flag") as watcher:
+        for value in (b"off", b"on"):
+            api.store.put(b"flag", value)
+            assert watcher.take(1) == [("put", "flag")]
+            wait_until(lambda: not api.services.streamer._awake, what="a sleeping watcher")
+            write_others()

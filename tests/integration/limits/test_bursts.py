@@ -60,10 +60,28 @@ def connect(stack: ExitStack, port: int) -> socket.socket:
     return stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=30))
 
 
+def open_connections(stack: ExitStack, node: RunningNode, count: int) -> None:
+    for _ in range(count):
+        client = connect(stack, node.client_port)
+        client.sendall(b"GET /map?k=absent HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert client.recv(1000).startswith(b"HTTP/1.1 404 ")
+
+
+@pytest.mark.usefixtures("pod")  # for its limit on files
+def test_open_connection_takes_under_32_kib() -> None:
+    with RunningNode() as node, ExitStack() as stack:
+        open_connections(stack, node, 1)
+        before = memory_mib(node, "VmRSS")
+        open_connections(stack, node, 511)
+        assert memory_mib(node, "VmRSS") < before + 16
+
+
 @pytest.mark.ordinary_cases("1000")
 @pytest.mark.parametrize("count", [1000, 10_000])
 def test_parallel_reads_with_fetch_of_node(pod: RunningNode, count: int) -> None:
-    before = memory_mib(pod, "VmHWM")
+    with ExitStack() as stack:
+        open_connections(stack, pod, 512)  # their threads take memory, but the clients that wait must not
+        before = memory_mib(pod, "VmHWM")
     assert Counter(fetch_all(f"{pod.url}/map?k=a", count, "GET")) == {b"200 a=1": count}
     assert memory_mib(pod, "VmHWM") < before + 10
 

@@ -73,8 +73,8 @@ class FakeNode:
             Route("GET", "/", status_page),
             Route("GET", "/peers", self._get_peers),
             Route("GET", "/stats", self._get_stats),
-            Route("GET", "/keys", list_keys, is_slow=True),
-            Route("GET", "/usage", report_usage, is_slow=True),
+            Route("GET", "/keys", list_keys),
+            Route("GET", "/usage", report_usage),
             Route("GET", "/watch", watch, streams=True),
         )
         services = replace(self._api.services, monotonic=time.monotonic)

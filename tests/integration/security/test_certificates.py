@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
+from gossip.net.http.connection import ServerTls
 from gossip.net.limits import Limits
-from gossip.net.tls import ServerTls
 from gossip.security.credentials import Certificates, UnusableFile
 from tests.support.authority import Authority
 from tests.support.fakes import FakeMonotonicClock, receive_all

@@ -13,10 +13,9 @@ import pytest
 from gossip.atomic.coordinator import Ask
 from gossip.atomic.messages import Step, VoteRequest
 from gossip.atomic.round_trip import RoundTrip
-from gossip.net.blocking import blocking_allowed
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
-from gossip.net.polling import taking_turns
+from gossip.net.wake_ups import defer_wake_ups, send_wake_ups
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
@@ -127,14 +126,16 @@ def test_value_is_sent_once_although_a_worker_is_slow_to_claim_it(monkeypatch):
 
 
 @pytest.mark.usefixtures("_lasting_links")
-def test_event_loop_pushes_at_once_and_sends_an_awaited_value_once(monkeypatch):
+def test_request_that_defers_its_wake_ups_pushes_at_once_and_sends_an_awaited_value_once(monkeypatch):
     monkeypatch.setattr("gossip.sync.push.pusher.FIRST_WRITE_SECONDS", 3600)
     with peer_ports(1) as (addresses, (peer,)), Writer(addresses) as node:
-        with blocking_allowed(False), taking_turns():
-            node.store.put(b"plain", b"v")
+        defer_wake_ups()
+        node.store.put(b"plain", b"v")
+        send_wake_ups()
         wait_until(lambda: peer.get(b"plain") and node.metrics.entries_sent.total == 1)
-        with blocking_allowed(False), taking_turns():
-            write = node.start_write(b"awaited")
+        defer_wake_ups()
+        write = node.start_write(b"awaited")
+        send_wake_ups()
         assert (write.wait(), node.push_once()) == ((1, True), (1, True))
         assert node.metrics.entries_sent.total == 3
 

@@ -1,6 +1,5 @@
 """A port that queues clients, at its connection limit: 2 connections stay open, and the overflow has one more."""
 
-import select
 import socket
 import threading
 from collections.abc import Iterator
@@ -13,7 +12,7 @@ from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from tests.support.fakes import FakeMonotonicClock, receive_all
 from tests.support.nodes import wait_until
-from tests.unit.net.http.serving import GET, PUT, connect, echo, echo_in_thread, endpoint_of, serving, statuses, talk
+from tests.unit.net.http.serving import GET, PUT, connect, response_as_time_passes, serving, statuses, talk
 
 LIMITS = Limits(connections=2, queues_clients=True, idle_seconds=86_400, request_seconds=10_000)
 
@@ -50,20 +49,8 @@ def waiting(server: HttpServer, stack: ExitStack) -> socket.socket:
     return client
 
 
-def response_as_time_passes(client: socket.socket, clock: FakeMonotonicClock, step: float) -> bytes:
-    """Moves the clock on by `step` seconds at a time, until the client has a response. Returns the response."""
-
-    def has_response() -> bool:
-        clock.now += step
-        return bool(select.select([client], [], [], 0)[0])
-
-    wait_until(has_response, pause=0.01)
-    return client.recv(1000)
-
-
-@pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["event loop", "worker"])
-def test_idle_connections_keep_no_client_out_and_stay_usable(endpoint, stack: ExitStack) -> None:
-    with serving(endpoint, LIMITS) as server:
+def test_idle_connections_keep_no_client_out_and_stay_usable(stack: ExitStack) -> None:
+    with serving(limits=LIMITS) as server:
         kept = [idle(server, stack), idle(server, stack)]
         response = talk(server, GET)
         assert (statuses(response), b"\r\nConnection: close\r\n" in response) == ([200], True)
@@ -81,9 +68,8 @@ def test_burst_is_served_although_its_clients_close_nothing(stack: ExitStack) ->
         assert server.connections <= 3
 
 
-@pytest.mark.parametrize("endpoint", [echo, echo_in_thread], ids=["event loop", "worker"])
-def test_overflow_connection_is_closed_only_after_its_whole_pipeline(endpoint, stack: ExitStack) -> None:
-    with serving(endpoint, LIMITS) as server:
+def test_overflow_connection_is_closed_only_after_its_whole_pipeline(stack: ExitStack) -> None:
+    with serving(limits=LIMITS) as server:
         idle(server, stack), idle(server, stack)
         responses = talk(server, GET * 700)  # more than one read
         assert (statuses(responses), responses.count(b"Connection: close")) == ([200] * 700, 1)
@@ -112,7 +98,7 @@ def test_only_an_idle_connection_is_closed_to_make_room(
 @pytest.mark.slow
 def test_client_is_rejected_if_no_request_ends_in_time(stack: ExitStack, process_clock: FakeMonotonicClock) -> None:
     go_on = threading.Event()
-    with serving(endpoint_of(lambda _: Response(200 if go_on.wait(60) else 500), blocks=True), LIMITS) as server:
+    with serving(lambda _: Response(200 if go_on.wait(60) else 500), LIMITS) as server:
         held = [opened(server, stack, GET) for _ in range(3)]
         started = process_clock.now
         assert statuses(response_as_time_passes(waiting(server, stack), process_clock, step=1000)) == [503]

@@ -105,19 +105,39 @@ def test_waiting_thread_is_woken_once() -> None:
     store, woken = recording_store()
     store.put(b"k", b"1")
     assert woken == []
-    assert store.changes.wake_after_latest() == 1
+    assert store.changes.take_news(bool) == (0, 1)
     store.put(b"k", b"2")
     store.put(b"k", b"3")
     assert woken == ["woken"]
-    assert store.changes.wake_after_latest() == 3
+    assert store.changes.take_news(bool) == (1, 3)
     store.delete([b"k"])
     assert woken == ["woken", "woken"]
+
+
+def test_only_a_change_of_a_watched_key_wakes_the_watchers() -> None:
+    store, woken = recording_store()
+    is_watched = {b"flag"}.__contains__
+    store.changes.take_news(is_watched)
+    for key in (b"a", b"b"):
+        store.put(key, b"v")
+    assert woken == []
+    for key in (b"flag", b"c"):
+        store.put(key, b"v")
+    assert (woken, store.changes.take_news(is_watched)) == (["woken"], (2, 4))
+
+
+def test_new_watcher_is_woken_for_changes_that_were_unwatched_until_it_came() -> None:
+    store, woken = recording_store()
+    store.changes.take_news(set().__contains__)
+    store.put(b"a", b"v")
+    store.changes.watch_more(after=0)
+    assert (woken, store.changes.take_news(bool)) == (["woken"], (0, 1))
 
 
 def test_dropping_entries_resets_the_log() -> None:
     store, woken = recording_store()
     store.put(b"k", b"v")
-    store.changes.wake_after_latest()
+    store.changes.take_news(bool)
     assert store.drop_before(NOON - 1, 0) == 0
     assert changes_of(store, 1) == []
     assert store.drop_before(NOON, NOON) == 1

@@ -1,7 +1,6 @@
 """Shows the collections of Redis clients as JSON. HTTP clients never see their stored encoding, except in exports.
 
 - No edits: HTTP can overwrite, renew or delete a collection. Only an import can create one.
-- Off the event loop: decoding takes time for each field, so a worker thread converts large collections.
 """
 
 from collections.abc import Iterable

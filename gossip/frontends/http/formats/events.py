@@ -50,7 +50,7 @@ class EventEncoder:
         self._index = FilterIndex()
         self._watchers: dict[WatchFilter, set[Wake]] = {}
         self._previous_until = 0
-        """The sequence number of the last change that the previous pass served. Later changes are new in this pass."""
+        """The sequence number up to which sleeping watchers have missed nothing. Later changes are new in this pass."""
         self._matches: dict[WatchFilter, list[Change]] = {}
         """This pass's new changes, by the filter that includes their keys. A list ends after `_PAGE_CHANGES` + 1
         changes; the extra one shows that the page is not the last."""
@@ -72,30 +72,33 @@ class EventEncoder:
     def start_turn(self) -> int:
         """Makes all map changes so far available to watchers, and clears the caches of encoded events.
 
-        The streaming thread calls this method before each pass over its clients. Returns the number of new changes.
+        The streaming thread calls this method before each pass over its clients. Returns the number of new changes of
+        watched keys.
         """
         self._store.flush_counters()
-        self._previous_until, self.until = self.until, self._changes.wake_after_latest()
+        self._previous_until, self.until = self._changes.take_news(self._index.includes)
         self.clear_cache()
         self._matches = {}
-        if self._watchers:
-            self._wake_watchers()
-        return self.until - self._previous_until
+        return self._wake_watchers() if self._watchers else 0
 
-    def _wake_watchers(self) -> None:
-        changes = self._changes.since(self._previous_until, self.until, MAX_CHANGES)
+    def _wake_watchers(self) -> int:
+        changes, watched = self._changes.since(self._previous_until, self.until, MAX_CHANGES), 0
         for change in changes or ():
-            for filter in self._index.matching(client_key(change.key)):
+            filters = self._index.matching(client_key(change.key))
+            watched += bool(filters)
+            for filter in filters:
                 if len(matches := self._matches.setdefault(filter, [])) <= _PAGE_CHANGES:
                     matches.append(change)
         for filter in self._watchers if changes is None else self._matches:
             for wake in self._watchers[filter]:
                 wake(self._previous_until)
+        return self.until - self._previous_until if changes is None else watched
 
     def subscribe(self, filter: WatchFilter, wake: Wake) -> None:
         """Has `wake` called in each further pass with a change that `filter` includes, or with a gap in the log."""
         if filter not in self._watchers:
             self._index.add(filter)
+            self._changes.watch_more(after=self.until)
         self._watchers.setdefault(filter, set()).add(wake)
 
     def unsubscribe(self, filter: WatchFilter, wake: Wake) -> None:

@@ -72,16 +72,6 @@ def all_values(query: bytes, name: str) -> tuple[str, ...]:
     return tuple(decode(value) for encoded, _, value in parameters if decode(encoded) == name)
 
 
-def has_parameter(query: bytes, name: str) -> bool:
-    """Returns whether a query has a parameter called `name`. Never raises, even if the query is invalid."""
-    # A query with a percent sign is decoded first, because the parameter's name may be percent-encoded.
-    if _PERCENT in query:
-        return bool(all_values(query, name))
-    if query.find(name.encode()) < 0:
-        return False
-    return name.encode() in [parameter.partition(b"=")[0] for parameter in query.split(b"&")]
-
-
 def decode(encoded: bytes) -> str:
     """Returns a name or a value of a query as text."""
     return unquote_to_bytes(encoded.replace(b"+", b" ")).decode(errors="replace")

@@ -30,19 +30,23 @@ _Index = dict[bytes, set[WatchFilter]]
 
 
 class FilterIndex:
-    """A set of filters. A lookup costs one step for each distinct length of a prefix, and one for each match."""
+    """A set of filters. A lookup costs one step for each distinct length of a prefix, and one for each match.
+
+    Only `includes` is thread-safe.
+    """
 
     def __init__(self) -> None:
         self._by_key: _Index = {}
         self._by_prefix: _Index = {}
         self._prefix_lengths: Counter[int] = Counter()
+        """Replaced instead of changed, because other threads iterate over it."""
 
     def add(self, filter: WatchFilter) -> None:
         """Adds a filter that is not in the index."""
         for index, names in ((self._by_key, filter.keys), (self._by_prefix, _prefixes(filter))):
             for name in names:
                 index.setdefault(name, set()).add(filter)
-        self._prefix_lengths += Counter(map(len, _prefixes(filter)))
+        self._prefix_lengths = self._prefix_lengths + Counter(map(len, _prefixes(filter)))
 
     def remove(self, filter: WatchFilter) -> None:
         """Removes a filter that is in the index."""
@@ -51,7 +55,11 @@ class FilterIndex:
                 index[name].remove(filter)
                 if not index[name]:
                     del index[name]
-        self._prefix_lengths -= Counter(map(len, _prefixes(filter)))
+        self._prefix_lengths = self._prefix_lengths - Counter(map(len, _prefixes(filter)))
+
+    def includes(self, key: bytes) -> bool:
+        """Returns whether any filter includes a key."""
+        return key in self._by_key or any(key[:length] in self._by_prefix for length in self._prefix_lengths)
 
     def matching(self, key: bytes) -> set[WatchFilter]:
         """Returns the filters that include a key."""

@@ -10,7 +10,7 @@ from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
-from gossip.net.server import Server
+from gossip.net.listener import Listener
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer
@@ -24,7 +24,7 @@ class NodeStatus:
     storage: StoreLayer
     sync: SyncLayer
     keyspace: KeyspaceLayer
-    servers: Mapping[str, Sequence[Server]]
+    servers: Mapping[str, Sequence[Listener]]
     streamer: Streamer
     ignored_input: IgnoredInput
     find_expiries: Callable[[], list[Expiry]]

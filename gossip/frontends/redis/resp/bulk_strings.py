@@ -6,7 +6,7 @@ from itertools import chain
 
 from gossip.bounded import BoundedDict
 from gossip.frontends.connection.output import Chunk, Deferred, coalesce
-from gossip.net.connection import COALESCE_BYTES
+from gossip.net.limits import COALESCE_BYTES
 from gossip.store.entries.collection import SPAN_BYTES, Fields, LongString, Span
 from gossip.store.entries.sorted_set import Range
 

@@ -4,11 +4,15 @@ import logging
 import socket
 import threading
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES, ClientMemory
+from gossip.frontends.connection.polled import PolledConnection
 from gossip.frontends.connection.port import Port
+from gossip.frontends.connection.server import CommandServer, ConnectionClass
+from gossip.net.blocking import blocking_allowed
+from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.limits import Limits
-from gossip.net.server import ConnectionClass, Server
 from gossip.observability.metrics import RequestMetrics
 from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits
@@ -54,7 +58,7 @@ class CommandPort:
         self.connection_class, requests = self._connections(
             Port(self.protocol, services, self.memory, tokens, WaitSetting.parse(wait), logs_commands)
         )
-        self.server = Server(
+        self.server = CommandServer(
             "127.0.0.1",
             0,
             limits=limits,
@@ -93,3 +97,17 @@ class CommandPort:
                 client.sendall(piece)
             client.shutdown(socket.SHUT_WR)
             return receive_all(client)
+
+
+def serve_on_this_thread(connection: PolledConnection) -> None:
+    """Answers all requests of a connection on the calling thread, as the event loop and worker threads would."""
+    is_open = True
+    with suppress(ClientGone):
+        while is_open:
+            try:
+                with blocking_allowed(False):
+                    connection.serve_ready()
+                    is_open = connection.flush()
+            except NeedsThread:
+                is_open = connection.serve_blocking()
+    connection.on_close()

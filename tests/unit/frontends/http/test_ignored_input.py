@@ -184,9 +184,9 @@ def test_requests_of_one_shape_keep_their_own_keys(api):
     for key in ("x", "y"):
         raw = f"PUT /map?TTL=50&k={key} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\n".encode()
         request = request_of(raw + b"1")
-        request.head, routing = cache.find(raw)
-        request.limit = routing.endpoint.limit
-        routing.endpoint.answer(request)
+        request.head, endpoint, _ = cache.find(raw)
+        request.limit = endpoint.limit
+        endpoint.answer(request)
         assert api.store.get(key.encode()).expires_at == IN_50_SECONDS
 
 
@@ -213,9 +213,9 @@ def test_any_query_gets_the_same_response_with_the_request_cache(api):
     rng, cache = random.Random(1), RequestCache(api.route, WIDE, object, api.route.shapes)
     for _ in range(300):
         target = f"{rng.choice(['/keys', '/map'])}?{'&'.join(rng.sample(pairs, 3))}"
-        head, routing = cache.find(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % target.encode())
+        head, endpoint, _ = cache.find(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % target.encode())
         try:
-            response = routing.endpoint.answer(Request(head))
+            response = endpoint.answer(Request(head))
         except HttpError as error:
             response = error.response
         assert response == api.get(target), target
@@ -244,8 +244,10 @@ def test_ttl_in_a_header_is_named_although_the_request_cache_drops_other_x_heade
     cache = RequestCache(api.route, WIDE, object, api.route.shapes)
     named = []
     for header in (b"X-Trace", b"X-TTL"):
-        head, routing = cache.find(b"PUT /map/a HTTP/1.1\r\nHost: x\r\n%b: 60\r\nContent-Length: 1\r\n\r\n" % header)
-        named.append(warnings(routing.endpoint.answer(Request(head, received_body=b"1"))))
+        head, endpoint, _ = cache.find(
+            b"PUT /map/a HTTP/1.1\r\nHost: x\r\n%b: 60\r\nContent-Length: 1\r\n\r\n" % header
+        )
+        named.append(warnings(endpoint.answer(Request(head, received_body=b"1"))))
     assert named == [[], ["the header 'x-ttl' is ignored; write ttl=<seconds>"]]
 
 

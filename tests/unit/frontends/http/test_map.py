@@ -14,7 +14,7 @@ from gossip.store.entries.collection import Fields
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import SET
 from gossip.store.table import StoreLimits
-from tests.support.fakes import NOON, request_of, socket_with, text_of
+from tests.support.fakes import NOON, next_head, request_of, socket_with, text_of
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.keyspace.cluster import Cluster
 
@@ -236,7 +236,7 @@ def test_large_write_lets_others_have_its_memory_while_it_waits(target: str, bod
     api = Api(confirmed=(1, True), on_confirm=lambda _: budget.acquire(200_000, 0))
     head = f"{target}&wait=1 HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
     reader = Reader(socket_with(head.encode() + body), Limits(), budget)
-    assert api.answer(Request(parse_head(reader.read_head(), Limits()), reader)).status in (200, 201)
+    assert api.answer(Request(parse_head(next_head(reader), Limits()), reader)).status in (200, 201)
 
 
 def test_write_that_too_few_peers_ack_in_time_returns_202_but_is_stored() -> None:

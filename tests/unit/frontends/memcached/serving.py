@@ -7,8 +7,7 @@ from gossip.frontends.memcached.connection import MemcachedConnection
 from gossip.frontends.memcached.items import Outcomes
 from gossip.security.credentials import Credentials
 from tests.support.fake_socket import FakeSocket
-from tests.unit.frontends.connection.command_port import CommandPort
-from tests.unit.net.http.serving import serve_on_this_thread
+from tests.unit.frontends.connection.command_port import CommandPort, serve_on_this_thread
 
 NO_CREDENTIALS = Credentials(None, None, tuple)
 

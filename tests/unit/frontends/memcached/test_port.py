@@ -4,12 +4,12 @@ import socket
 
 import pytest
 
-from gossip.net.server import Server
+from gossip.frontends.connection.server import CommandServer
 from gossip.parsing.address import Address
 from tests.unit.frontends.http.api import Api
 
 
-def ask(server: Server, command: bytes) -> bytes:
+def ask(server: CommandServer, command: bytes) -> bytes:
     with socket.create_connection(("127.0.0.1", server.port), timeout=10) as client:
         client.sendall(command)
         return client.recv(1000)

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from gossip.atomic.scheduler import Scheduler
-from gossip.net.poller import Poller
+from gossip.frontends.connection.poller import Poller
 from gossip.store import table
 from gossip.store.entries.collection import Fields
 

@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from gossip.store.table import StoreLimits
-from tests.support.fakes import request_of
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
@@ -36,12 +35,11 @@ def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.Mo
         monkeypatch.setattr(broker, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
         pool.submit(redis.talk, transaction(("SET", "a", "half"), ("PUBLISH", "c", "x"), ("SET", "a", "whole")))
         assert has_begun.wait(30)
-        request = request_of(b"GET /map/a HTTP/1.1\r\nHost: x\r\n\r\n")
+        over_http = pool.submit(redis.api.get, "/map/a")
         waiting = pool.submit(same.ask, "GET", "a")
         assert (other.ask("SET", "b", "1"), other.ask("GET", "b"), waiting.done()) == ("+OK", b"1", False)
-        assert redis.api.leaves_event_loop(request), "HTTP leaves its event loop, too"
         may_end.set()
-        assert waiting.result() == b"whole"
+        assert (waiting.result(), *over_http.result().body) == (b"whole", b"whole")
 
 
 def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPatch) -> None:

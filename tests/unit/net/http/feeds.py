@@ -9,7 +9,7 @@ from gossip.net.http.request import Request
 from gossip.net.http.response import Response
 from gossip.net.http.server import HttpServer
 from gossip.net.http.streaming import Streamer, StreamMessages
-from tests.unit.net.http.serving import endpoint_of, serving
+from tests.unit.net.http.serving import serving
 
 NEVER = float("inf")
 
@@ -73,7 +73,7 @@ class StreamingServer:
 @contextmanager
 def streaming(*feeds: FakeFeed, limit: int = 10, timeout: float = 10.0, **options: Any) -> Iterator[StreamingServer]:
     made = StreamingServer(feeds, limit, timeout)
-    with serving(endpoint_of(made.get, blocks=True), **options) as made.server:
+    with serving(made.get, **options) as made.server:
         try:
             yield made
         finally:

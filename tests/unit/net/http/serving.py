@@ -1,13 +1,11 @@
 """A server in this process, endpoints for it, and ways to talk to it."""
 
+import select
 import socket
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
-from gossip.net.blocking import blocking_allowed, require_worker
-from gossip.net.connection import ClientConnection
-from gossip.net.errors import ClientGone, NeedsThread
 from gossip.net.http.request import BodyLimit, Endpoint, Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.http.server import HttpServer
@@ -26,12 +24,8 @@ LAST_PUT = PUT.replace(b"Host: x", b"Host: x\r\nConnection: close")
 HTTP_1_0_GET = b"GET / HTTP/1.0\r\n\r\n"
 
 
-def endpoint_of(answer: Callable[[Request], Response], max_body: int = 1000, blocks: bool = False) -> Endpoint:
-    def answer_on_worker(request: Request) -> Response:
-        require_worker()
-        return answer(request)
-
-    return Endpoint(answer_on_worker if blocks else answer, BodyLimit(max_body, "too large"))
+def endpoint_of(answer: Callable[[Request], Response], max_body: int = 1000) -> Endpoint:
+    return Endpoint(answer, BodyLimit(max_body, "too large"))
 
 
 def body_or_path(request: Request) -> Response:
@@ -40,7 +34,6 @@ def body_or_path(request: Request) -> Response:
 
 
 echo = endpoint_of(body_or_path)
-echo_in_thread = endpoint_of(body_or_path, blocks=True)
 
 
 def not_found(request: Request) -> Response:
@@ -57,7 +50,7 @@ def serving(
     limits: Limits = Limits(),  # noqa: B008
     **options: Any,
 ) -> Iterator[HttpServer]:
-    """A running server whose requests all go to one endpoint, or to a function that doesn't block."""
+    """A running server whose requests all go to one endpoint or function."""
     endpoint = endpoint if isinstance(endpoint, Endpoint) else endpoint_of(endpoint)
     server = HttpServer("127.0.0.1", 0, lambda _: endpoint, limits, **options)
     server.start()
@@ -92,21 +85,6 @@ def counted(server: HttpServer, count: int) -> dict[tuple[str, int], int]:
     return server.requests.counts
 
 
-def serve_on_this_thread(connection: ClientConnection) -> None:
-    """Answers all requests of a connection on the calling thread, as the event loop and worker threads would."""
-    is_open = True
-    with suppress(ClientGone):
-        while is_open:
-            try:
-                with blocking_allowed(False):
-                    connection.serve_ready()
-                    is_open = connection.flush()
-            except NeedsThread:
-                connection.prepare_for_thread()
-                is_open = connection.serve_blocking()
-    connection.on_close()
-
-
 def connect_with_small_buffer(server: HttpServer, raw: bytes) -> socket.socket:
     """Returns a client socket that has sent `raw`, and whose receive buffer is so small that large responses block."""
     client = socket.socket()
@@ -117,21 +95,23 @@ def connect_with_small_buffer(server: HttpServer, raw: bytes) -> socket.socket:
 
 
 def send_apart(server: HttpServer, client: socket.socket, chunks: Iterable[bytes]) -> None:
-    """Sends the chunks so that the server receives each one separately.
+    """Sends the chunks so that the server receives each one separately."""
 
-    A response to another client proves that the event loop has received the previous chunk.
-    """
-    with connect(server) as other:
-        for chunk in chunks:
-            client.sendall(chunk)
-            other.sendall(GET)
-            assert statuses(other.recv(1000)) == [200]
+    def has_received() -> bool:
+        connections = server._open.copy().values()
+        return any(each.address == client.getsockname() and not each.has_input() for each in connections)
+
+    for chunk in chunks:
+        client.sendall(chunk)
+        wait_until(has_received, pause=0.001)
 
 
-def let_time_pass(server: HttpServer, clock: FakeMonotonicClock, seconds: float) -> None:
-    """Moves the `process_clock`, and returns once the event loop has looked for connections that have timed out."""
-    clock.now += seconds
-    with connect(server) as other:
-        for _ in range(2):  # the loop looks after its first response
-            other.sendall(GET)
-            assert statuses(other.recv(1000)) == [200]
+def response_as_time_passes(client: socket.socket, clock: FakeMonotonicClock, step: float) -> bytes:
+    """Moves the clock on by `step` seconds at a time, until the client has a response or is disconnected."""
+
+    def has_response() -> bool:
+        clock.now += step
+        return bool(select.select([client], [], [], 0)[0])
+
+    wait_until(has_response, pause=0.01)
+    return client.recv(1000)

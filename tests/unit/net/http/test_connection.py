@@ -3,13 +3,11 @@
 import gc
 import logging
 import re
-import threading
 import weakref
-from typing import Any
 
 import pytest
 
-from gossip.net.http.connection import HttpConnection, LoggedConnection
+from gossip.net.http.handler import RequestHandler
 from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.limits import Limits
@@ -79,7 +77,6 @@ def test_http_error_does_not_end_the_connection() -> None:
 @pytest.mark.parametrize("raw", [GET, PUT], ids=["without a body", "with a body"])
 @pytest.mark.parametrize("error", [HttpError(409, "no"), HttpError(409, "no", close=True), RuntimeError("a bug")])
 def test_endpoint_that_fails_runs_once(raw: bytes, error: Exception) -> None:
-    """A request that fails on the fast path is not run again on the general path."""
     runs: list[bytes] = []
 
     def fail_the_second_time(request: Request) -> Response:
@@ -104,16 +101,6 @@ def test_bug_in_an_endpoint_is_answered_and_logged(caplog: pytest.LogCaptureFixt
         for _ in range(2):
             assert bodies(talk(server, GET + GET)) == [b"the node failed to process the request; see its log\n"]
     assert "a bug" in caplog.text
-
-
-def test_endpoint_that_may_block_runs_on_a_worker_thread() -> None:
-    def thread_and_body(request: Request) -> Response:
-        return Response(200, (threading.current_thread().name.encode(), request.body))
-
-    with serving(endpoint_of(thread_and_body, blocks=True)) as server:
-        responses = bodies(talk(server, PUT + PUT + PUT + LAST_PUT))
-    assert [body.endswith(b"value") for body in responses] == [True, True, True, True]
-    assert not any(body.startswith(b"serve") for body in responses)
 
 
 def test_head_request_gets_the_length_without_the_body() -> None:
@@ -159,7 +146,7 @@ def test_response_that_is_not_read_reserves_only_its_own_size() -> None:
         return Response(200, (large,))
 
     put = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\nConnection: close\r\n\r\n" + bytes(100_000)
-    endpoint = endpoint_of(answer, max_body=200_000, blocks=True)
+    endpoint = endpoint_of(answer, max_body=200_000)
     limits = Limits(large_bytes=10 * 2**20, request_seconds=ENDLESS)
     with serving(endpoint, limits) as server, connect_with_small_buffer(server, GET):
         wait_until(lambda: server.requests.counts)
@@ -182,7 +169,7 @@ def access_lines(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 def test_access_log_has_a_line_for_each_request(access_log: pytest.LogCaptureFixture) -> None:
-    with serving(connection_class=LoggedConnection) as server, connect(server) as client:
+    with serving(logs_access=True) as server, connect(server) as client:
         # The request is sent repeatedly, so that it is also served from the request cache.
         for _ in range(3):
             client.sendall(GET)
@@ -195,11 +182,11 @@ def test_access_log_has_a_line_for_each_request(access_log: pytest.LogCaptureFix
 
 
 def test_access_log_has_failed_requests(access_log: pytest.LogCaptureFixture) -> None:
-    with serving(not_found, connection_class=LoggedConnection) as server:
+    with serving(not_found, logs_access=True) as server:
         talk(server, GET + b"nonsense\r\n\r\n")
-    with serving(broken, connection_class=LoggedConnection) as server:
+    with serving(broken, logs_access=True) as server:
         talk(server, GET)
-    with serving(limits=Limits(connections=0), connection_class=LoggedConnection) as server:
+    with serving(limits=Limits(connections=0), logs_access=True) as server:
         talk(server, b"")
     assert access_lines(access_log) == [
         "method=GET path=/ status=404 bytes=16",
@@ -211,7 +198,7 @@ def test_access_log_has_failed_requests(access_log: pytest.LogCaptureFixture) ->
 
 def test_access_log_truncates_long_keys(access_log: pytest.LogCaptureFixture) -> None:
     long = b"/map/" + b"a" * 300 + b"?k=" + b"b" * 300
-    with serving(connection_class=LoggedConnection) as server:
+    with serving(logs_access=True) as server:
         for target in (b"/map?k=a%20b&ttl=5", b"/map/\xff", long):
             talk(server, LAST_GET.replace(b"GET /", b"GET " + target))
     assert access_lines(access_log) == [
@@ -221,19 +208,17 @@ def test_access_log_truncates_long_keys(access_log: pytest.LogCaptureFixture) ->
     ]
 
 
-@pytest.mark.parametrize("connection_class", [HttpConnection, LoggedConnection])
-def test_closed_connection_takes_no_memory(connection_class: type[HttpConnection]) -> None:
+def test_closed_connection_takes_no_memory() -> None:
     """A connection must be in no reference cycle, because `gc.freeze` hides existing objects from the cycle
     collector.
     """
-    connections: list[weakref.ref[HttpConnection]] = []
+    connections = []
 
-    def watched(*arguments: Any) -> HttpConnection:
-        connection = connection_class(*arguments)
+    def watched(connection, *arguments) -> RequestHandler:
         connections.append(weakref.ref(connection))
-        return connection
+        return RequestHandler(connection, *arguments)
 
-    with serving(connection_class=watched) as server:
+    with serving(handler_class=watched) as server:
         try:
             with connect(server) as client:
                 client.sendall(GET)

@@ -1,9 +1,10 @@
-"""Requests that arrive in several chunks, which the event loop answers without a worker thread."""
+"""Requests that arrive in several chunks."""
 
+import random
 import socket
-import threading
 import tracemalloc
 from contextlib import ExitStack
+from itertools import pairwise
 
 import pytest
 
@@ -27,11 +28,6 @@ from tests.unit.net.http.serving import (
 )
 
 
-def on_event_loop(request: Request) -> Response:
-    """Returns the body of a PUT, or else the path, together with the name of the thread that runs the endpoint."""
-    return Response(200, (*body_or_path(request).body, b" by ", threading.current_thread().name.encode()))
-
-
 @pytest.mark.parametrize(
     "chunks",
     [
@@ -42,21 +38,20 @@ def on_event_loop(request: Request) -> Response:
     ],
     ids=["head and body", "half a head", "half a head, half a body", "single bytes"],
 )
-def test_request_in_chunks_needs_no_worker_thread(chunks: list[bytes]) -> None:
-    with serving(on_event_loop) as server, connect(server) as client:
+def test_request_in_chunks_is_answered(chunks: list[bytes]) -> None:
+    with serving() as server, connect(server) as client:
         send_apart(server, client, chunks)
-        assert bodies(receive_all(client)) == [b"value by serve"]
+        assert bodies(receive_all(client)) == [b"value"]
 
 
 def test_next_request_may_begin_in_the_last_chunk() -> None:
-    with serving(on_event_loop) as server, connect(server) as client:
+    with serving() as server, connect(server) as client:
         send_apart(server, client, [PUT[:-2], PUT[-2:] + GET[:7], GET[7:] + GET + PUT[:-5], PUT[-5:] + LAST_GET])
         responses = bodies(receive_all(client))
-    assert responses == [b"value by serve", b"/ by serve", b"/ by serve", b"value by serve", b"/ by serve"]
+    assert responses == [b"value", b"/", b"/", b"value", b"/"]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("blocks", [False, True])
 @pytest.mark.parametrize(
     ("framing", "chunks", "body"),
     [
@@ -67,7 +62,7 @@ def test_next_request_may_begin_in_the_last_chunk() -> None:
     ],
     ids=["small", "expected", "large", "chunked"],
 )
-def test_endpoint_starts_once_for_each_request(blocks: bool, framing: bytes, chunks: list[bytes], body: bytes) -> None:
+def test_endpoint_starts_once_for_each_request(framing: bytes, chunks: list[bytes], body: bytes) -> None:
     starts: list[None] = []
 
     def answer(request: Request) -> Response:
@@ -75,7 +70,7 @@ def test_endpoint_starts_once_for_each_request(blocks: bool, framing: bytes, chu
             starts.append(None)
         return body_or_path(request)
 
-    with serving(endpoint_of(answer, max_body=100_000, blocks=blocks)) as server, connect(server) as client:
+    with serving(endpoint_of(answer, max_body=100_000)) as server, connect(server) as client:
         # The request is sent twice, because its head is in the request cache the second time.
         for count in (1, 2):
             send_apart(server, client, [b"PUT / HTTP/1.1\r\nHost: x\r\n%b\r\n\r\n" % framing, *chunks])
@@ -103,14 +98,6 @@ def test_body_that_is_refused_is_not_waited_for(framing: bytes, status: int) -> 
         assert statuses(client.recv(1000)) == [status]
 
 
-def test_endpoint_that_blocks_gets_a_thread() -> None:
-    with serving(endpoint_of(on_event_loop, blocks=True)) as server, connect(server) as client:
-        send_apart(server, client, [LAST_PUT[:10], LAST_PUT[10:-3], LAST_PUT[-3:]])
-        (body,) = bodies(receive_all(client))
-    assert body.startswith(b"value by ")
-    assert body != b"value by serve"
-
-
 @pytest.mark.parametrize("size", [65_536, 65_537, 300_000])
 def test_large_body_in_chunks_arrives_whole(size: int) -> None:
     def length(request: Request) -> Response:
@@ -126,11 +113,11 @@ def test_large_body_in_chunks_arrives_whole(size: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("chunks", [[EXPECTING_PUT], [EXPECTING_PUT[:30], EXPECTING_PUT[30:]]])
 def test_client_is_told_once_to_continue(chunks: list[bytes]) -> None:
-    with serving(on_event_loop) as server, connect(server) as client:
+    with serving() as server, connect(server) as client:
         send_apart(server, client, chunks)
         assert client.recv(1000) == b"HTTP/1.1 100 Continue\r\n\r\n"
         send_apart(server, client, [b"va", b"lue"])
-        assert bodies(receive_all(client)) == [b"value by serve"]
+        assert bodies(receive_all(client)) == [b"value"]
 
 
 def test_stop_closes_connections_with_partial_requests() -> None:
@@ -164,3 +151,19 @@ def test_body_in_chunks_does_not_run_as_a_request_if_the_client_reads_slowly() -
         send_apart(server, client, [head + GET, b"."])
         client.shutdown(socket.SHUT_WR)
         assert bodies(receive_all(client)) == [GET + b"." + large]
+
+
+LONG_PUT = b"PUT / HTTP/1.1\r\nHost: x\r\nX: %b\r\nContent-Length: 900\r\n\r\n%b" % (b"h" * 1100, b"\r\n\r\n" * 225)
+RESPONSES = {GET: b"/", b"\r\n" + GET: b"/", PUT: b"value", LONG_PUT: b"\r\n\r\n" * 225}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_responses_do_not_depend_on_the_chunks(seed: int) -> None:
+    rng = random.Random(seed)
+    requests = rng.choices([*RESPONSES], k=12)
+    raw = b"".join(requests)
+    cuts = [0, *sorted(rng.sample(range(1, len(raw)), 60)), len(raw)]
+    with serving() as server, connect(server) as client:
+        send_apart(server, client, [raw[start:end] for start, end in pairwise(cuts)])
+        client.shutdown(socket.SHUT_WR)
+        assert bodies(receive_all(client)) == [RESPONSES[request] for request in requests]

@@ -3,11 +3,12 @@ from collections.abc import Callable
 
 import pytest
 
-from gossip.net.errors import ClientGone, NeedsThread
-from gossip.net.http.reader import IncompleteRequest, Reader
+from gossip.net.errors import ClientGone
+from gossip.net.http.reader import Reader
+from gossip.net.http.timed_socket import TimedSocket
 from gossip.net.limits import Limits
-from tests.support.fake_socket import FakeSocket
-from tests.support.fakes import error_of, refusal_of, socket_with
+from tests.support.fake_socket import FakeTimedSocket
+from tests.support.fakes import error_of, next_head, refusal_of, socket_with
 
 TIGHT = Limits(head_bytes=100, target_bytes=50, chunk_line_bytes=20, request_seconds=0.1)
 
@@ -20,83 +21,50 @@ def reader_of(raw: bytes) -> Reader:
 
 
 def reader_of_single_bytes(raw: bytes) -> Reader:
-    return Reader(FakeSocket(raw[at : at + 1] for at in range(len(raw))), TIGHT)
+    return Reader(FakeTimedSocket(raw[at : at + 1] for at in range(len(raw))), TIGHT)
 
 
 def test_head_ends_with_the_empty_line() -> None:
     reader = reader_of(HEAD + bytes(5000))
-    assert reader.read_head() == HEAD
+    assert next_head(reader) == HEAD
     assert reader.read_exactly(5000) == bytes(5000)
     assert reader.read_exactly(0) == b""
 
 
 def test_bytes_may_arrive_one_by_one() -> None:
     reader = reader_of_single_bytes(b"\r\n" + HEAD + b"body" + b"line\r\n" + HEAD)
-    assert reader.read_head() == HEAD
+    assert next_head(reader) == HEAD
     assert reader.read_exactly(4) == b"body"
     assert reader.read_line() == b"line"
-    assert reader.read_head() == HEAD
+    assert next_head(reader) == HEAD
 
 
 def test_pipelined_requests_are_read_one_by_one() -> None:
     reader = reader_of(HEAD + HEAD + b"\r\n\r\n" + HEAD)
-    assert [reader.read_head() for _ in range(3)] == [HEAD] * 3
+    assert [next_head(reader) for _ in range(3)] == [HEAD] * 3
     with pytest.raises(ClientGone):
-        reader.read_head()
+        next_head(reader)
 
 
 @pytest.mark.parametrize("raw", [b"", b"\r\n", b"GET", HEAD[:-1]])
 def test_client_that_disconnects_within_a_head_is_gone(raw: bytes) -> None:
     with pytest.raises(ClientGone):
-        reader_of(raw).read_head()
+        next_head(reader_of(raw))
 
 
-@pytest.mark.parametrize(("raw", "expected"), [(b"", False), (b"\r\n\r\n", False), (b"\r", True), (b"\r\nG", True)])
+@pytest.mark.parametrize(("raw", "expected"), [(b"\r\n\r\n", False), (b"\r", False), (b"\r\nG", True)])
 def test_empty_lines_are_not_a_request(raw: bytes, expected: bool) -> None:
-    reader = reader_of(b"")
-    reader.feed(raw)
+    reader = reader_of(raw)
+    reader.receive(deadline=0)
     assert reader.has_request() is expected
 
 
-def test_event_loop_does_not_wait_for_the_rest_of_a_head() -> None:
-    reader = reader_of(HEAD[3:])
-    reader.feed(HEAD + HEAD[:3])
-    reader.move_to_event_loop()
-    assert reader.read_head() == HEAD
-    with pytest.raises(IncompleteRequest) as rest:
-        reader.read_head()
-    assert (rest.value.part, rest.value.received) == ("headers", HEAD[:3])
-
-
-def test_event_loop_does_not_wait_for_the_rest_of_a_body() -> None:
-    reader = reader_of(b"dy")
-    reader.feed(HEAD + HEAD + b"bo")
-    reader.move_to_event_loop()
-    assert [reader.read_head(), reader.read_head()] == [HEAD, HEAD]
-    with pytest.raises(IncompleteRequest) as rest:
-        reader.read_body(4)
-    assert (rest.value.part, rest.value.received, rest.value.size) == ("body", HEAD + b"bo", len(HEAD) + 4)
-
-
-def test_worker_thread_reads_a_request_with_an_incomplete_chunk_from_its_head() -> None:
-    reader = reader_of(b"dy")
-    reader.feed(HEAD + HEAD + b"bo")
-    reader.move_to_event_loop()
-    assert [reader.read_head(), reader.read_head()] == [HEAD, HEAD]
-    with pytest.raises(NeedsThread):
-        reader.read_exactly(4)
-    reader.move_to_worker()
-    assert reader.read_head() == HEAD
-    assert reader.read_exactly(4) == b"body"
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("raw", [b"GET", b"\r\n\r"])
-def test_head_that_does_not_arrive_in_time_is_refused(raw: bytes) -> None:
+def test_head_that_does_not_arrive_in_time_is_refused() -> None:
     here, there = socket.socketpair()
     with here, there:
-        there.sendall(raw)
-        error = error_of(Reader(here, TIGHT).read_head)
+        there.sendall(b"GET")
+        error = error_of(lambda: next_head(Reader(TimedSocket(here), TIGHT)))
         assert (error.response.status, error.close) == (408, True)
 
 
@@ -105,8 +73,8 @@ def test_body_that_does_not_arrive_in_time_is_refused() -> None:
     here, there = socket.socketpair()
     with here, there:
         there.sendall(HEAD + b"bod")
-        reader = Reader(here, TIGHT)
-        reader.read_head()
+        reader = Reader(TimedSocket(here), TIGHT)
+        next_head(reader)
         reader.acquire_memory(5)
         assert refusal_of(lambda: reader.read_exactly(4)) == (408, "the body didn't arrive in time; send it faster")
 
@@ -116,12 +84,12 @@ def test_size_of_a_head_is_limited(make: Callable[[bytes], Reader]) -> None:
     def head_of(size: int) -> bytes:
         return HEAD[:-4] + b"x" * (size - len(HEAD)) + b"\r\n\r\n"
 
-    assert make(head_of(100)).read_head() == head_of(100)
-    assert refusal_of(make(head_of(101)).read_head) == (
+    assert next_head(make(head_of(100))) == head_of(100)
+    assert refusal_of(lambda: next_head(make(head_of(101)))) == (
         431,
         "request line and headers are too long (limit 100 bytes); send fewer keys or headers",
     )
-    assert refusal_of(make(b"x" * 5000).read_head) == (
+    assert refusal_of(lambda: next_head(make(b"x" * 5000))) == (
         414,
         "path and query are too long (limit 50 bytes); send fewer or shorter keys",
     )
@@ -134,7 +102,7 @@ def test_bytes_that_cannot_become_a_request_are_refused_at_once(raw: bytes) -> N
     here, there = socket.socketpair()
     with here, there:
         there.sendall(raw)
-        assert refusal_of(Reader(here, TIGHT).read_head)[0] == 400
+        assert refusal_of(lambda: next_head(Reader(TimedSocket(here), TIGHT)))[0] == 400
 
 
 def test_client_that_disconnects_within_a_body_is_gone() -> None:

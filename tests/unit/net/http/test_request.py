@@ -11,7 +11,7 @@ from gossip.net.http.reader import Reader
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits, MemoryBudget
-from tests.support.fakes import error_of, refusal_of, request_of, socket_with
+from tests.support.fakes import error_of, next_head, refusal_of, request_of, socket_with
 
 LIMIT = BodyLimit(20, "that is too large")
 
@@ -113,7 +113,7 @@ def test_100_continue_is_sent_only_if_the_body_is_wanted_and_missing(
     sent: list[str] = []
     head = b"PUT / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n" % length
     reader = Reader(socket_with(head + received), Limits())
-    request = Request(parse_head(reader.read_head(), Limits()), reader, lambda: sent.append("continue"))
+    request = Request(parse_head(next_head(reader), Limits()), reader, lambda: sent.append("continue"))
     assert sent == []
     with suppress(ClientGone, HttpError):
         body_of(request)

@@ -39,7 +39,7 @@ def test_requests_with_many_keys_and_trace_ids_are_routed_once(target, header):
     routed = []
     cache = cache_of(lambda head: routed.append(head) or echo)
     for number in range(3):
-        head, _ = look_up(cache, head_of(target % number, f"{header}: {number}"))
+        head, *_ = look_up(cache, head_of(target % number, f"{header}: {number}"))
         assert (head.path + b"?" + head.query).rstrip(b"?").decode() == target % number
     assert len(routed) == 1
 
@@ -60,7 +60,7 @@ def test_no_route_has_a_path_that_the_cache_would_take_for_a_key():
 @pytest.mark.parametrize("start", ["/", "/map/", "/map?k="])
 def test_long_target_with_an_unescaped_character_is_parsed_at_once(start):
     """A regular expression that backtracks would take an hour."""
-    head, _ = look_up(cache_of(), head_of(start + "a" * 8000 + "\xe4"))
+    head, *_ = look_up(cache_of(), head_of(start + "a" * 8000 + "\xe4"))
     assert (head.path + head.query).endswith(b"aaa\xe4")
 
 
@@ -125,9 +125,9 @@ def test_no_decision_about_access_is_carried_over_to_a_request_that_differs():
     ):
         for host in (b"localhost", b"other.example"):
             raw = head_of(target, *lines, method=method).replace(b"localhost", host)
-            head, routing = look_up(cache, raw)
+            head, endpoint, _ = look_up(cache, raw)
             plain = parse_head(raw, Limits())
-            response = response_to(head, routing.endpoint)
+            response = response_to(head, endpoint)
             assert response == response_to(plain, route(plain)), raw
             statuses.add(response[0])
     assert {200, 401, 403, 404, 421} <= statuses

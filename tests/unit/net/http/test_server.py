@@ -3,9 +3,13 @@
 import errno
 import socket
 import threading
+import traceback
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from http.server import ThreadingHTTPServer
+from pathlib import Path
 from typing import cast
 
 import pytest
@@ -13,6 +17,7 @@ import pytest
 from gossip.net.errors import Overloaded
 from gossip.net.http.response import Response
 from gossip.net.http.server import HttpServer
+from gossip.net.http.turnstile import Turnstile
 from gossip.net.limits import Limits
 from gossip.net.listen import PortUnavailable, open_servers
 from tests.support.fakes import receive_all
@@ -25,7 +30,6 @@ from tests.unit.net.http.serving import (
     connect,
     counted,
     echo,
-    echo_in_thread,
     endpoint_of,
     serving,
     statuses,
@@ -48,17 +52,23 @@ def test_connection_beyond_the_limit_is_answered_503() -> None:
 
 
 def test_new_clients_do_not_wait_for_the_requests_of_earlier_ones() -> None:
-    def count_connections(_: object) -> Response:
-        return Response(200, (b"%d" % server.connections,))
+    everyone = threading.Barrier(20, timeout=30)
+    endpoint = endpoint_of(lambda _: Response(200, (b"%d" % everyone.wait(),)))
+    with serving(endpoint, turnstile=Turnstile()) as server, ThreadPoolExecutor(20) as pool:
+        responses = b"".join(pool.map(talk, [server] * 20, [LAST_GET] * 20))
+    assert sorted(map(int, bodies(responses))) == [*range(20)]
 
-    server = HttpServer("127.0.0.1", 0, lambda _: endpoint_of(count_connections), Limits(queues_clients=True))
-    with ExitStack() as stack:
-        stack.callback(server.stop)
-        clients = [stack.enter_context(connect(server)) for _ in range(20)]
-        for client in clients:
-            client.sendall(LAST_GET)
-        server.start()
-        assert bodies(receive_all(clients[0])) == [b"20"]
+
+def test_request_is_served_by_the_standard_server_and_handler() -> None:
+    def callers(_: object) -> Response:
+        frames = traceback.extract_stack()
+        return Response(200, (" ".join(f"{Path(frame.filename).name}:{frame.name}" for frame in frames).encode(),))
+
+    with serving(callers) as server:
+        (stack,) = bodies(talk(server, LAST_GET))
+    assert b" socketserver.py:process_request_thread socketserver.py:finish_request " in stack
+    assert b" server.py:handle handler.py:handle_one_request " in stack
+    assert HttpServer.serve_forever is ThreadingHTTPServer.serve_forever
 
 
 def test_rejected_connections_are_limited_too() -> None:
@@ -100,10 +110,10 @@ def test_stop_closes_idle_connections_and_frees_the_port() -> None:
         HttpServer("127.0.0.1", server.port, lambda _: echo, Limits()).stop()
 
 
-def test_stop_ends_idle_worker_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gossip.net.server._IDLE_THREAD_SECONDS", 3600)
+def test_stop_ends_idle_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gossip.net.thread_pool._IDLE_SECONDS", 3600)
     before = set(threading.enumerate())
-    with serving(echo_in_thread) as server, connect(server) as client:
+    with serving() as server, connect(server) as client:
         client.sendall(LAST_GET)
         assert statuses(receive_all(client)) == [200]
         threads = set(threading.enumerate()) - before
@@ -112,9 +122,9 @@ def test_stop_ends_idle_worker_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_stop_closes_connections_that_worker_threads_hand_back() -> None:
+def test_stop_closes_connections_that_are_just_being_accepted() -> None:
     for _ in range(20):
-        with serving(echo_in_thread) as server, ExitStack() as stack:
+        with serving() as server, ExitStack() as stack:
             for _ in range(5):
                 stack.enter_context(connect(server)).sendall(GET)
             server.stop()
@@ -141,18 +151,6 @@ def test_ipv6_loopback_does_not_listen_on_ipv4() -> None:
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", server.port), timeout=10)
     server.server_close()
-
-
-def test_connection_is_closed_if_no_thread_can_start(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: object) -> None:
-        raise RuntimeError("can't start new thread")
-
-    with serving(echo_in_thread) as server:
-        with monkeypatch.context() as patch:
-            patch.setattr("socketserver.ThreadingMixIn.process_request", refuse)
-            assert talk(server, LAST_GET) == b""
-        assert statuses(talk(server, LAST_GET)) == [200]
-        wait_until(lambda: server.connections == 0)
 
 
 @pytest.mark.slow

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from gossip.net.http.connection import LoggedConnection
 from gossip.net.http.response import Response, StreamResponse
 from gossip.net.http.streaming import MAX_BACKLOG_BYTES, Stream, Streamer
 from tests.support.fakes import receive_all
@@ -41,7 +40,7 @@ class SlowPosixSocket(SlowSocket):
 
 def stream_to(client: SlowSocket, *chunks: bytes) -> Stream:
     response = StreamResponse(Response(200), FakeFeed(), lambda *_: None)
-    stream = Stream(SimpleNamespace(socket=client), response, 0)
+    stream = Stream(None, SimpleNamespace(socket=client), response, 0)
     for chunk in chunks:
         stream.set_chunk(chunk, 0)
     return stream
@@ -244,7 +243,7 @@ def test_chunk_is_not_copied_for_each_client() -> None:
 def test_stream_is_counted_and_logged_when_it_begins(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "gossipcar.access")
     feed = FakeFeed(b"first\n")
-    with streaming(feed, connection_class=LoggedConnection) as made, connect(made.server) as client:
+    with streaming(feed, logs_access=True) as made, connect(made.server) as client:
         client.sendall(GET)
         assert counted(made.server, 1) == {("GET", 200): 1}
         seconds = made.server.requests.durations[1]

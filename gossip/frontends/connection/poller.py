@@ -10,19 +10,18 @@ import time
 from collections import deque
 from collections.abc import Collection
 
-from gossip.net.connection import ClientConnection
-from gossip.net.limits import Limits
-from gossip.net.polling import READ, WRITE, Waker, new_selector, wake_after_turn
+from gossip.frontends.connection.polled import PolledConnection
+from gossip.net.polling import READ, WRITE, Waker, new_selector
+from gossip.net.wake_ups import wake_soon
 
 
 class Poller:
     """Tells the event loop which connections are ready to be served, and when a new connection can be accepted."""
 
-    def __init__(self, listener: socket.socket, limits: Limits) -> None:
-        self._limits = limits
-        self._returned: deque[ClientConnection] = deque()
+    def __init__(self, listener: socket.socket) -> None:
+        self._returned: deque[PolledConnection] = deque()
         """Connections that worker threads have finished with, and that the event loop must register again."""
-        self._notified: deque[ClientConnection] = deque()
+        self._notified: deque[PolledConnection] = deque()
         """Connections that have work to do without further input."""
         self._is_waiting = False
         """Whether the event loop is blocked in `wait`, so that `notify` must wake it."""
@@ -36,17 +35,17 @@ class Poller:
         self._listener = listener.fileno()
         self._pause_seconds: float | None = None
         """The timeout of the next poll while accepting is paused; otherwise None."""
-        self._connections: dict[int, ClientConnection] = {}
+        self._connections: dict[int, PolledConnection] = {}
         self._selector = new_selector()
         self._selector.register(self._waker.fileno(), READ)
         self._selector.register(self._listener, READ)
 
     @property
-    def connections(self) -> Collection[ClientConnection]:
+    def connections(self) -> Collection[PolledConnection]:
         """The registered connections, as a view that follows `add` and `remove`."""
         return self._connections.values()
 
-    def wait(self, seconds: float) -> list[ClientConnection | None]:
+    def wait(self, seconds: float) -> list[PolledConnection | None]:
         """Waits up to `seconds`, and returns the ready or notified connections. A None item means: call `accept`.
 
         Without connections, nothing can time out. The wait then has no limit, so that an idle node takes less CPU time.
@@ -74,11 +73,11 @@ class Poller:
         ready += [each for each in notified if self._connections.get(each.socket.fileno()) is each]
         return [*dict.fromkeys(ready)]  # removes duplicates: a connection can be both readable and passed to `notify`
 
-    def notify(self, connection: ClientConnection) -> None:
+    def notify(self, connection: PolledConnection) -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
         self._notified.append(connection)
         if self._is_waiting:
-            wake_after_turn(self.wake)
+            wake_soon(self.wake)
 
     def wake_at(self, deadline: float) -> None:
         """Makes the event loop's `wait` return by a connection's new `deadline`, in seconds on the monotonic clock."""
@@ -91,24 +90,24 @@ class Poller:
             self._notified += (each for each in connections if each.deadline <= now)
             self._next_deadline = min((each.deadline for each in connections if each.deadline > now), default=math.inf)
 
-    def add(self, connection: ClientConnection) -> None:
+    def add(self, connection: PolledConnection) -> None:
         """Registers a connection, so that `wait` reports its socket events and its deadline."""
         number = connection.socket.fileno()
         self._connections[number] = connection
         self._selector.register(number, _events(connection))
         self.wake_at(connection.deadline)
 
-    def update(self, connection: ClientConnection) -> None:
+    def update(self, connection: PolledConnection) -> None:
         """Re-registers a connection's socket for its current `waits_to_read` and `waits_to_write`."""
         self._selector.modify(connection.socket.fileno(), _events(connection))
 
-    def remove(self, connection: ClientConnection) -> None:
+    def remove(self, connection: PolledConnection) -> None:
         """Unregisters a connection. Does nothing if the connection is not registered."""
         number = connection.socket.fileno()
         if self._connections.pop(number, None):
             self._selector.unregister(number)
 
-    def hand_back(self, connection: ClientConnection) -> bool:
+    def hand_back(self, connection: PolledConnection) -> bool:
         """Moves a connection from a worker thread back to the event loop. Thread-safe.
 
         Returns False if the poller is closed; the caller must then close the connection.
@@ -134,23 +133,11 @@ class Poller:
         self._pause_seconds = seconds
         self._selector.unregister(self._listener)
 
-    def late(self) -> list[ClientConnection]:
+    def late(self) -> list[PolledConnection]:
         """Returns the connections whose current request has timed out."""
         return [each for each in self._connections.values() if each.is_timed_out]
 
-    def sweep(self) -> list[ClientConnection]:
-        """Returns the connections that have been idle, or in a lingering close, for too long."""
-        now = time.monotonic()
-        timed_out = []
-        for connection in self._connections.values():
-            if connection.is_busy and not connection.lingering:
-                continue
-            limit = self._limits.drain_seconds if connection.lingering else self._limits.idle_seconds
-            if connection.measure_idle_seconds(now) >= limit:
-                timed_out.append(connection)
-        return timed_out
-
-    def close(self) -> list[ClientConnection]:
+    def close(self) -> list[PolledConnection]:
         """Closes the poller. Returns its remaining connections, which the caller must finish or close."""
         with self._lock:
             self._closed = True
@@ -159,5 +146,5 @@ class Poller:
         return [*self._connections.values(), *self._returned]
 
 
-def _events(connection: ClientConnection) -> int:
+def _events(connection: PolledConnection) -> int:
     return (READ if connection.waits_to_read else 0) | (WRITE if connection.waits_to_write else 0)

@@ -1,4 +1,4 @@
-"""The interface between a server and a client's connection, whatever protocol it speaks."""
+"""The interface between the event loop of `server.py` and a client's connection."""
 
 import math
 import socket
@@ -10,17 +10,8 @@ from gossip.clock import MonotonicSeconds
 from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudgets
 from gossip.observability.metrics import RequestMetrics
 
-RECEIVE_BYTES = 16 * 1024
-"""Bytes to read per `recv` while waiting for a request. Most requests fit, and each idle TLS connection holds a
-buffer of this size."""
-
-
-COALESCE_BYTES = 16 * 1024
-"""Maximum bytes of small reply chunks that are joined into one socket write. Larger chunks are sent without a copy,
-because a thousand clients may request one large value and never read it."""
-
 TURN_SECONDS = 0.002
-"""Seconds for which one connection's requests may run on the event loop before other connections are served."""
+"""Seconds for which one connection's commands may run on the event loop before other connections are served."""
 
 
 class Host(Protocol):
@@ -31,23 +22,17 @@ class Host(Protocol):
     memory_budgets: MemoryBudgets
     stopping: bool
 
-    def notify(self, connection: "ClientConnection") -> None:
+    def notify(self, connection: "PolledConnection") -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
 
-    def update_events(self, connection: "ClientConnection") -> None:
+    def update_events(self, connection: "PolledConnection") -> None:
         """Makes the poller follow the connection's current `waits_to_read` and `waits_to_write`. Event loop only."""
 
     def wake_at(self, deadline: float) -> None:
         """Makes the event loop wake up by a connection's new `deadline` (monotonic seconds). Event loop only."""
 
-    def serve_in_thread(self, connection: "ClientConnection") -> None:
-        """Moves a connection to a worker thread. The connection must not be registered with the poller. Thread-safe."""
 
-    def close_connection(self, connection: "ClientConnection") -> None:
-        """Closes a connection that is not registered with the poller. Thread-safe."""
-
-
-class ClientConnection(ABC):
+class PolledConnection(ABC):
     """One client's connection, which answers requests in order.
 
     Only one thread uses a connection at a time: the event loop or a worker thread.
@@ -69,21 +54,16 @@ class ClientConnection(ABC):
         self.server = server
         self._accepted_at = time.monotonic()
         self.idle_since: float | None = self._accepted_at
-        """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A request
-        resets it to None, and the server's next periodic check for timeouts sets it again."""
+        """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A command
+        resets it to None, and the server's next sweep sets it again."""
         self.lingering = False
         """Whether the connection is in a lingering close: its final response is queued or sent, and further input is
         discarded."""
-        self.is_overflow = False
-        """Whether the connection was accepted beyond the server's limit, so that it must end with its response."""
-
-    def mark_as_overflow(self) -> None:
-        self.is_overflow = True
 
     @property
     @abstractmethod
     def is_busy(self) -> bool:
-        """Whether the connection is exempt from the idle timeout, for example because a request is in progress."""
+        """Whether the connection must not be evicted, for example because a command is in progress."""
 
     @property
     @abstractmethod
@@ -96,9 +76,9 @@ class ClientConnection(ABC):
         return self.idle_since == self._accepted_at
 
     @property
+    @abstractmethod
     def has_work(self) -> bool:
         """Whether `serve_ready` has something to do without further input."""
-        return False
 
     @property
     def has_pending_replies(self) -> bool:
@@ -115,10 +95,6 @@ class ClientConnection(ABC):
     @abstractmethod
     def flush(self) -> bool:
         """Sends the buffered responses. Returns whether the connection stays open. Raises NeedsThread or OSError."""
-
-    @abstractmethod
-    def prepare_for_thread(self) -> None:
-        """Prepares the connection for blocking I/O. The server calls this before handing it to a worker thread."""
 
     @abstractmethod
     def serve_blocking(self) -> bool:
@@ -141,19 +117,21 @@ class ClientConnection(ABC):
         self.flush()
         self.linger()
 
-    def on_close(self) -> None:  # noqa: B027 - an optional hook
+    @abstractmethod
+    def on_close(self) -> None:
         """Releases the protocol's resources when the server closes the connection. May run on any thread."""
 
     def has_input(self) -> bool:
-        """Returns whether the socket holds received bytes. Consumes none, and doesn't block. Not for TLS."""
-        self.socket.setblocking(False)  # a worker thread sets a timeout before each of its reads and writes
+        """Returns whether the socket holds received bytes. Consumes none, and doesn't block."""
         try:
             return bool(self.socket.recv(1, socket.MSG_PEEK))
         except OSError:
             return False
 
     def measure_idle_seconds(self, now: MonotonicSeconds) -> float:
-        """Returns for how long the connection has been idle or lingering. The first call after a request returns 0."""
+        """Returns for how long the connection has been idle or lingering. The first call after a command returns 0."""
+        if self.is_busy and not self.lingering:
+            return 0.0
         if self.idle_since is None:
             self.idle_since = now
         return now - self.idle_since

@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 
 from gossip.clock import wall_micros
-from gossip.frontends.peer.connection import PeerPortConnection
-from gossip.net.blocking import may_block
+from gossip.frontends.peer.exchange import _answering
+from gossip.frontends.peer.handler import PeerHandler
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.parsing.address import Address
@@ -20,7 +20,7 @@ from gossip.sync.wire.http_heads import body_length, encode_head, parse_head
 from gossip.sync.wire.messages import NO_RELAY
 from tests.support.fakes import make_protocol, make_store
 from tests.unit.frontends.http.api import Api
-from tests.unit.net.http.serving import connect, talk
+from tests.unit.net.http.serving import connect, send_apart
 
 
 def signer_of(secret=b"secret", cluster="test", **options):
@@ -73,15 +73,14 @@ def known_peer(api, claim=""):
         routed.append(head.path)
         return api.route(head)
 
-    connection_class = partial(PeerPortConnection, api.peer_services)
+    handler_class = partial(PeerHandler, api.peer_services)
     # With a version that always changes, the request cache hides no request from `route`.
-    server = HttpServer("127.0.0.1", 0, route, Limits(), connection_class=connection_class, route_version=object)
+    server = HttpServer("127.0.0.1", 0, route, Limits(), handler_class=handler_class, route_version=object)
     server.start()
     try:
         with connect(server) as connection:
             peer = Peer(server, connection, claim, api.peer_services.signer and signer_of())
             peer.first_response = peer.push(b"first")
-            assert talk(server, b"?\r\n\r\n")  # meanwhile, the connection returns to the event loop
             routed.clear()
             yield peer, routed
     finally:
@@ -120,18 +119,17 @@ def test_push_whose_head_a_proxy_has_rewritten_gets_the_same_ack(api):
 
 
 @pytest.mark.parametrize("packet_bytes", [1400, 65_536])
-@pytest.mark.parametrize(("size", "takes_worker"), [(10_000, False), (30_000, False), (33_000, True)])
-def test_cached_page_takes_no_worker_thread(api, size, takes_worker, packet_bytes):
-    on_worker = []
+@pytest.mark.parametrize(("size", "waits"), [(10_000, False), (30_000, False), (33_000, True)])
+def test_cached_page_does_not_wait_for_large_messages(api, size, waits, packet_bytes):
+    has_lock = []
     with known_peer(api) as (peer, _):
-        api.store.merge = lambda entries, merge=api.store.merge: on_worker.append(may_block()) or merge(entries)
+        api.store.merge = lambda entries, merge=api.store.merge: has_lock.append(_answering.locked()) or merge(entries)
         request = peer.request(peer.message(b"page", bytes(size)))
         if len(request) > packet_bytes:
-            peer.connection.sendall(request[:packet_bytes])
-            assert talk(peer.server, b"?\r\n\r\n")  # the event loop has received the packet once it answers this
+            send_apart(peer.server, peer.connection, [request[:packet_bytes]])
             request = request[packet_bytes:]
         assert peer.send(request) == peer.first_response
-    assert (on_worker, len(api.store.get(b"page").value)) == ([takes_worker], size)
+    assert (has_lock, len(api.store.get(b"page").value)) == ([waits], size)
 
 
 def test_pipelined_pushes_are_acked_each():

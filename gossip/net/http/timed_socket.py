@@ -1,0 +1,149 @@
+"""A client's socket, plain or with TLS, whose operations block only until a deadline.
+
+The socket itself is non-blocking. With a timeout of its own, each send would poll first, and could block while the
+thread still defers its wake-ups.
+"""
+
+import math
+import selectors
+import socket
+import ssl
+import sys
+import threading
+import time
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import accumulate
+from selectors import EVENT_READ, EVENT_WRITE
+
+from gossip.clock import MonotonicSeconds
+from gossip.net.errors import ClientGone
+from gossip.net.limits import COALESCE_BYTES, RECEIVE_BYTES
+from gossip.net.wake_ups import send_wake_ups
+
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # neither takes a file descriptor
+
+_MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
+"""The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
+
+
+class TimedSocket:
+    """Each operation raises TimeoutError at its `deadline`, and OSError if the connection fails."""
+
+    def __init__(self, client: socket.socket, tls_seconds: float = math.inf) -> None:
+        """A TLS socket receives nothing after `tls_seconds`, because certificates are only checked in the handshake."""
+        client.setblocking(False)
+        self.socket = client
+        self._is_read_side_closed = False
+        self._is_tls = isinstance(client, ssl.SSLSocket)
+        self._ends_at: MonotonicSeconds = time.monotonic() + tls_seconds if self._is_tls else math.inf
+        self._selector = _Selector()
+        self._selector.register(client.fileno(), EVENT_READ)
+        self._event = EVENT_READ
+        self._closing = threading.Lock()
+        """Keeps a shutdown from hitting another socket, which has got the file descriptor after `close`."""
+
+    def receive(self, deadline: MonotonicSeconds, is_due: bool = True) -> bytes:
+        """Returns the next bytes. Raises ClientGone if the client has closed its side.
+
+        Unless they are due, they have probably not arrived yet, and so the method waits before its first attempt.
+        """
+        if self._is_tls:  # it may hold bytes that no poll sees
+            self._check_lifetime()
+        elif not is_due:
+            self._await(EVENT_READ, deadline)
+        while True:
+            try:
+                if received := self.socket.recv(RECEIVE_BYTES):
+                    return received
+                raise ClientGone
+            except _WOULD_BLOCK as error:
+                self._await(_awaited(error, EVENT_READ), deadline)
+
+    def receive_into(self, buffer: memoryview, deadline: MonotonicSeconds) -> int:
+        """Puts the next bytes into `buffer`, and returns their number. Raises ClientGone as `receive` does."""
+        self._check_lifetime()
+        while True:
+            try:
+                if count := self.socket.recv_into(buffer):
+                    return count
+                raise ClientGone
+            except _WOULD_BLOCK as error:
+                self._await(_awaited(error, EVENT_READ), deadline)
+
+    def send(self, data: bytes | memoryview, deadline: MonotonicSeconds) -> None:
+        """Sends all of `data`."""
+        while True:
+            try:
+                if (sent := self.socket.send(data)) == len(data):
+                    return
+                data = memoryview(data)[sent:]
+            except _WOULD_BLOCK as error:
+                self._await(_awaited(error, EVENT_WRITE), deadline)
+
+    def send_chunks(self, chunks: Sequence[bytes], deadline: MonotonicSeconds) -> None:
+        """Sends all chunks. Small ones share a write, and large ones are not copied."""
+        for data in _join_small(chunks):
+            self.send(data, deadline)
+
+    def handshake(self, deadline: MonotonicSeconds) -> None:
+        """Performs the server's side of the TLS handshake."""
+        assert isinstance(self.socket, ssl.SSLSocket)
+        while True:
+            try:
+                return self.socket.do_handshake()
+            except _WOULD_BLOCK as error:
+                self._await(_awaited(error, EVENT_READ), deadline)
+
+    def has_input(self) -> bool:
+        """Returns whether the socket holds received bytes. Consumes none, and doesn't block. Thread-safe."""
+        try:
+            return bool(socket.socket.recv(self.socket, 1, socket.MSG_PEEK))  # `SSLSocket.recv` can't peek
+        except OSError:
+            return False
+
+    def close_read_side(self) -> None:
+        """Ends each wait for the client's bytes. Those that have arrived can still be read. Thread-safe."""
+        self._is_read_side_closed = True
+        with self._closing, suppress(OSError):  # the client may have disconnected
+            socket.socket.shutdown(self.socket, socket.SHUT_RD)  # `SSLSocket.shutdown` would also turn off encryption
+
+    def close(self) -> None:
+        with self._closing:
+            self.socket.close()
+
+    def _check_lifetime(self) -> None:
+        if time.monotonic() >= self._ends_at:
+            raise ClientGone
+
+    def _await(self, event: int, deadline: MonotonicSeconds) -> None:
+        send_wake_ups()
+        if event != self._event:
+            self._event = self._selector.modify(self.socket.fileno(), event).events
+        until = min(deadline, self._ends_at) if event == EVENT_READ else deadline
+        while (seconds := until - time.monotonic()) > 0:
+            if self._selector.select(min(seconds, _MAX_SLEEP_SECONDS)):
+                return
+            if self._is_read_side_closed and event == EVENT_READ:
+                break
+        raise TimeoutError("timed out") if time.monotonic() >= deadline else ClientGone
+
+
+def _awaited(error: OSError, event: int) -> int:
+    """Returns the event for which an operation must wait: its own `event`, unless TLS needs the other one."""
+    if isinstance(error, ssl.SSLError):
+        return EVENT_READ if isinstance(error, ssl.SSLWantReadError) else EVENT_WRITE
+    return event
+
+
+def _join_small(chunks: Sequence[bytes]) -> Iterator[bytes]:
+    """Joins neighbouring small chunks into socket writes of up to `COALESCE_BYTES`."""
+    offsets = list(accumulate(map(len, chunks), initial=0))
+    start = 0
+    while start < len(chunks):
+        end = max(start + 1, bisect_right(offsets, offsets[start] + COALESCE_BYTES) - 1)
+        yield chunks[start] if end == start + 1 else b"".join(chunks[start:end])
+        start = end
