@@ -27,11 +27,10 @@ def wake_soon(wake: Callable[[], object]) -> None:
 
 
 def defer_wake_ups(first: Callable[[], object] | None = None) -> None:
-    """Makes the calling thread keep its wake-ups until `send_wake_ups`. `first` is one to keep."""
-    if (wake_ups := _thread.wake_ups) is None:
-        wake_ups = _thread.wake_ups = {}
-    if first:
-        wake_ups[first] = None
+    """Sends the wake-ups that the calling thread has kept, and makes it keep further ones, beginning with `first`."""
+    if _thread.wake_ups:
+        send_wake_ups()
+    _thread.wake_ups = {first: None} if first else {}
 
 
 def defers_wake_ups() -> bool:

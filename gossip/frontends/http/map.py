@@ -19,7 +19,7 @@ from gossip.frontends.http.formats.encoding import (
     value_response,
 )
 from gossip.frontends.http.formats.json_input import MAX_ITEMS, parse_items, parse_lock
-from gossip.frontends.http.formats.negotiation import asks_for_json
+from gossip.frontends.http.formats.negotiation import asks_for_json, wants_json
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
 from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
@@ -67,7 +67,7 @@ def read_values(services: ApiServices, request: Request) -> Response:
     if not keys:
         raise HttpError(422, "no key given; name the keys to read: GET /map?k=<key>&k=<key>")
     keyspace = services.executor.replica_for(READ)
-    if (parameters or b"accept" in head.headers) and asks_for_json(head):
+    if asks_for_json(head) if parameters else wants_json(head.headers.get(b"accept", b"")):
         return _read_json(keyspace, request, keys)
     lines = _lines(request, keyspace.get_many(keys))
     if lines is None:

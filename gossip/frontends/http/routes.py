@@ -93,7 +93,7 @@ def bind_client_route(route: Route, services: ApiServices, status: NodeStatus) -
         return route.bind(status)
     handler, takes_values = route.endpoint, route.body in (value_limit, json_limit, transfer.records_limit)
 
-    def answer(services: ApiServices, request: Request) -> Response:
+    def answer(request: Request) -> Response:
         try:
             if takes_values and services.store.cache.is_overfull and _may_be_large(request.head):
                 services.executor.await_room()
@@ -101,4 +101,5 @@ def bind_client_route(route: Route, services: ApiServices, status: NodeStatus) -
         except WriteRefused as error:
             raise report_refusal(services, error) from None
 
-    return route._replace(endpoint=answer).bind(services)
+    _, endpoint = route.bind(services)
+    return route, endpoint._replace(answer=answer)

@@ -66,7 +66,9 @@ class RequestHandler(BaseHTTPRequestHandler):
             raise
         except StreamResponse as stream:
             assert request
-            server.note_response(connection, head, label, stream.response.status, started)
+            server.requests.count(label, stream.response.status)
+            if server.logs_access:
+                server.log_access(connection, head, stream.response.status, started)
             self._begin_stream(stream.with_traceback(None), request)  # its frames refer to it, a reference cycle
             server.requests.time(started)
             return
@@ -79,7 +81,9 @@ class RequestHandler(BaseHTTPRequestHandler):
             header = "close"
             connection.expect_no_request()
         without_body = raw.startswith(b"HEAD ")
-        server.note_response(connection, head, label, response.status, started, () if without_body else response.body)
+        server.requests.count(label, response.status)
+        if server.logs_access:
+            server.log_access(connection, head, response.status, started, () if without_body else response.body)
         try:
             connection.send_response(response, header, without_body)
         finally:

@@ -75,7 +75,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
         self.turnstile = turnstile
         self.begin_work = turnstile.enter if turnstile else defer_wake_ups
         """Prepares the calling thread for a request that has arrived. It must then call `send_wake_ups`."""
-        self._logs_access = logs_access
+        self.logs_access = logs_access
         self._capacity = Capacity(limits)
         self._rejected: deque[tuple[socket.socket, MonotonicSeconds]] = deque()
         """The sockets of rejected clients, oldest first, with the time until which they can read their error."""
@@ -153,19 +153,15 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     # What handlers call
 
-    def note_response(
+    def log_access(
         self,
         connection: Connection,
         head: RequestHead | None,
-        label: str,
         status: int,
         started: MonotonicSeconds,
         body: Sequence[bytes] | None = None,
     ) -> None:
-        """Counts a response by its method's `label`, and writes the access log. A stream has no `body`."""
-        self.requests.count(label, status)
-        if not self._logs_access:
-            return
+        """Writes a response's line of the access log. A stream has no `body`."""
         fields: dict[str, object] = {"method": head.method, "path": _truncate(head.path)} if head else {}
         if head and head.query:
             fields["query"] = _truncate(head.query)
@@ -201,7 +197,9 @@ class HttpServer(Listener, ThreadingHTTPServer):
             connection.close()
             return
         now = time.monotonic()
-        self.note_response(connection, None, OTHER_METHOD, _REJECTION.status, now, _REJECTION.body)
+        self.requests.count(OTHER_METHOD, _REJECTION.status)
+        if self.logs_access:
+            self.log_access(connection, None, _REJECTION.status, now, _REJECTION.body)
         connection.send_last(_REJECTION)
         self.requests.time(now)
         self._close_rejected(keep=max_others)

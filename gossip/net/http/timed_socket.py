@@ -5,7 +5,7 @@ thread still defers its wake-ups.
 """
 
 import math
-import selectors
+import select
 import socket
 import ssl
 import sys
@@ -15,7 +15,6 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import accumulate
-from selectors import EVENT_READ, EVENT_WRITE
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.errors import ClientGone
@@ -24,10 +23,20 @@ from gossip.net.wake_ups import send_wake_ups
 
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
-_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)  # neither takes a file descriptor
+_READ, _WRITE = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)
 
 _MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
 """The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
+
+
+class _PollBySelect:
+    """Replaces `select.poll` on Windows, for one socket."""
+
+    def register(self, number: int, event: int) -> None:
+        self._sockets = ([number], []) if event == _READ else ([], [number])
+
+    def poll(self, milliseconds: float) -> bool:
+        return any(select.select(*self._sockets, [], milliseconds / 1000))
 
 
 class TimedSocket:
@@ -40,9 +49,9 @@ class TimedSocket:
         self._is_read_side_closed = False
         self._is_tls = isinstance(client, ssl.SSLSocket)
         self._ends_at: MonotonicSeconds = time.monotonic() + tls_seconds if self._is_tls else math.inf
-        self._selector = _Selector()
-        self._selector.register(client.fileno(), EVENT_READ)
-        self._event = EVENT_READ
+        self._poll = getattr(select, "poll", _PollBySelect)()
+        self._event = 0
+        """The event that `_poll` waits for."""
         self._closing = threading.Lock()
         """Keeps a shutdown from hitting another socket, which has got the file descriptor after `close`."""
 
@@ -54,14 +63,14 @@ class TimedSocket:
         if self._is_tls:  # it may hold bytes that no poll sees
             self._check_lifetime()
         elif not is_due:
-            self._await(EVENT_READ, deadline)
+            self._await(_READ, deadline)
         while True:
             try:
                 if received := self.socket.recv(RECEIVE_BYTES):
                     return received
                 raise ClientGone
             except _WOULD_BLOCK as error:
-                self._await(_awaited(error, EVENT_READ), deadline)
+                self._await(_awaited(error, _READ), deadline)
 
     def receive_into(self, buffer: memoryview, deadline: MonotonicSeconds) -> int:
         """Puts the next bytes into `buffer`, and returns their number. Raises ClientGone as `receive` does."""
@@ -72,7 +81,7 @@ class TimedSocket:
                     return count
                 raise ClientGone
             except _WOULD_BLOCK as error:
-                self._await(_awaited(error, EVENT_READ), deadline)
+                self._await(_awaited(error, _READ), deadline)
 
     def send(self, data: bytes | memoryview, deadline: MonotonicSeconds) -> None:
         """Sends all of `data`."""
@@ -82,7 +91,7 @@ class TimedSocket:
                     return
                 data = memoryview(data)[sent:]
             except _WOULD_BLOCK as error:
-                self._await(_awaited(error, EVENT_WRITE), deadline)
+                self._await(_awaited(error, _WRITE), deadline)
 
     def send_chunks(self, chunks: Sequence[bytes], deadline: MonotonicSeconds) -> None:
         """Sends all chunks. Small ones share a write, and large ones are not copied."""
@@ -96,7 +105,7 @@ class TimedSocket:
             try:
                 return self.socket.do_handshake()
             except _WOULD_BLOCK as error:
-                self._await(_awaited(error, EVENT_READ), deadline)
+                self._await(_awaited(error, _READ), deadline)
 
     def has_input(self) -> bool:
         """Returns whether the socket holds received bytes. Consumes none, and doesn't block. Thread-safe."""
@@ -122,12 +131,13 @@ class TimedSocket:
     def _await(self, event: int, deadline: MonotonicSeconds) -> None:
         send_wake_ups()
         if event != self._event:
-            self._event = self._selector.modify(self.socket.fileno(), event).events
-        until = min(deadline, self._ends_at) if event == EVENT_READ else deadline
+            self._event = event
+            self._poll.register(self.socket.fileno(), event)
+        until = min(deadline, self._ends_at) if event == _READ else deadline
         while (seconds := until - time.monotonic()) > 0:
-            if self._selector.select(min(seconds, _MAX_SLEEP_SECONDS)):
+            if self._poll.poll(1000 * min(seconds, _MAX_SLEEP_SECONDS)):
                 return
-            if self._is_read_side_closed and event == EVENT_READ:
+            if self._is_read_side_closed and event == _READ:
                 break
         raise TimeoutError("timed out") if time.monotonic() >= deadline else ClientGone
 
@@ -135,7 +145,7 @@ class TimedSocket:
 def _awaited(error: OSError, event: int) -> int:
     """Returns the event for which an operation must wait: its own `event`, unless TLS needs the other one."""
     if isinstance(error, ssl.SSLError):
-        return EVENT_READ if isinstance(error, ssl.SSLWantReadError) else EVENT_WRITE
+        return _READ if isinstance(error, ssl.SSLWantReadError) else _WRITE
     return event
 
 

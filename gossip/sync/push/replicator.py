@@ -145,12 +145,10 @@ class Replicator(Daemon):
     def _run(self) -> None:
         while not self._stopping.is_set():
             try:
-                defer_wake_ups()
+                defer_wake_ups()  # sends the earlier ones: acked clients don't wait for a step that encodes a bulk load
                 until = self._step()
-                send_wake_ups()
                 defer_wake_ups()
                 self._links.poll(until)
-                send_wake_ups()  # acked clients don't wait for the next step, which may encode a bulk load
             except Exception:  # a bug may cost some messages, but must not end the replicator thread
                 log.exception("pushing updates failed")
                 time.sleep(_PAUSE_AFTER_BUG)

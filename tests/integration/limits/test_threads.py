@@ -80,7 +80,7 @@ def test_client_waits_until_a_request_ends(node: RunningNode, stack: ExitStack) 
     assert [statuses(client.recv(1000)) for client in (waiting, *unfinished)] == [[200]] * 101
 
 
-def test_clients_leave_threads_for_peers_health_checks_and_the_stop(
+def test_clients_leave_threads_for_peers_probes_and_the_stop(
     node: RunningNode, stack: ExitStack, secret: str, peer_port: int
 ) -> None:
     clients_that_sent(GET[:-1], 200, node, stack)
