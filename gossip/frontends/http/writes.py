@@ -165,7 +165,8 @@ class Write:
         traits: Traits = PLAIN,
     ) -> Outcome:
         """Does the part of `run` before the wait, so that a caller can drop a large body before it calls `finish`."""
-        self._executor.await_access(self._effect, is_slow=not keys)  # a bulk write names no keys
+        if not keys:  # a bulk write, which must be replicated while it runs
+            self._executor.await_access(self._effect, is_slow=True)
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
         if isinstance(outcome, Pending):
             return outcome.then(respond)

@@ -47,8 +47,8 @@ class ValueType:
 
     def to_json(self, value: bytes | None) -> bytes | None:
         """Returns the JSON that HTTP clients see of a collection; None for a string or a damaged collection."""
-        with suppress(DamagedCollection):
-            if self.fields_to_json:
+        if self.fields_to_json:
+            with suppress(DamagedCollection):
                 return self.fields_to_json(Fields(value))
         return None
 

@@ -112,8 +112,7 @@ def write_value(
     The value becomes the field `value` if it is UTF-8 and takes at most `max_text_bytes` with JSON's escapes, and
     otherwise the field `base64`. A large value takes no memory besides its JSON.
     """
-    text_bytes = _text_bytes(value)
-    is_text = text_bytes is not None and text_bytes <= max_text_bytes
+    is_text = _is_text(value, max_text_bytes)
     name = "value" if is_text else "base64"
     if len(value) <= _PIECE_BYTES:
         content = value if is_text else base64.b64encode(value)
@@ -124,14 +123,15 @@ def write_value(
     out.write(b'", ' + json.dumps(after).encode().removeprefix(b"{") if after else b'"}')
 
 
-def _text_bytes(value: bytes) -> int | None:
-    """Returns the length of a value with JSON's escapes; None if it is not UTF-8."""
+def _is_text(value: bytes, max_bytes: float) -> bool:
+    """Returns whether a value is UTF-8, and takes at most `max_bytes` with JSON's escapes."""
     try:
-        if len(value) <= _PIECE_BYTES:
-            return len(json.dumps(value.decode())) - len('""')
-        return sum(map(len, _escaped_pieces(value)))
+        if len(value) > _PIECE_BYTES:
+            return sum(map(len, _escaped_pieces(value))) <= max_bytes
+        text = value.decode()
     except UnicodeDecodeError:
-        return None
+        return False
+    return max_bytes == math.inf or len(json.dumps(text)) - len('""') <= max_bytes
 
 
 def _escaped_pieces(value: bytes) -> Iterator[bytes]:

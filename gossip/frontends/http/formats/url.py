@@ -74,4 +74,5 @@ def all_values(query: bytes, name: str) -> tuple[str, ...]:
 
 def decode(encoded: bytes) -> str:
     """Returns a name or a value of a query as text."""
-    return unquote_to_bytes(encoded.replace(b"+", b" ")).decode(errors="replace")
+    encoded = encoded.replace(b"+", b" ")
+    return (unquote_to_bytes(encoded) if _PERCENT in encoded else encoded).decode(errors="replace")

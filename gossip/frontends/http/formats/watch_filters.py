@@ -59,7 +59,10 @@ class FilterIndex:
 
     def includes(self, key: bytes) -> bool:
         """Returns whether any filter includes a key."""
-        return key in self._by_key or any(key[:length] in self._by_prefix for length in self._prefix_lengths)
+        for length in self._prefix_lengths:
+            if key[:length] in self._by_prefix:
+                return True
+        return key in self._by_key
 
     def matching(self, key: bytes) -> set[WatchFilter]:
         """Returns the filters that include a key."""
