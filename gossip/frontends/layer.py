@@ -4,13 +4,13 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import chain
+from typing import Any
 
 from gossip.clock import MonotonicSeconds
 from gossip.config.settings import FALLBACK_CLIENT_PORT
 from gossip.context import Context
 from gossip.frontends.connection.memory import ClientMemory
 from gossip.frontends.connection.port import Port
-from gossip.frontends.connection.server import CommandServer, ConnectionClass
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.negotiation import with_json_errors
@@ -130,8 +130,10 @@ class PortLayer:
         fallback = None if "client_port" in settings.explicit else FALLBACK_CLIENT_PORT
         self.servers["clients"] = open_servers(host, settings.client_port, make, lenient, fallback, name="CLIENT_PORT")
 
-    def _open_command_port(self, protocol: str, number: int, wait: str, of: Callable[[Port], ConnectionClass]) -> None:
+    def _open_command_port(self, protocol: str, number: int, wait: str, of: Callable[[Port], Any]) -> None:
         """Opens the Redis or memcached port, which shares the client port's memory budget for large requests."""
+        from gossip.frontends.connection.server import CommandServer
+
         settings, metrics, tokens = self._settings, self.services.metrics, self._credentials.tokens
         port = Port(protocol, self.services, self._memory, tokens, WaitSetting.parse(wait), bool(settings.access_log))
         make = partial(

@@ -14,7 +14,7 @@ from typing import Any
 
 from gossip.atomic.job import Job
 from gossip.atomic.scheduler import Scheduler
-from gossip.keyspace.pending import PendingJob
+from gossip.keyspace.pending import Pending
 from gossip.net.blocking import require_worker
 from gossip.store.entries.work import Work, is_slow_work
 
@@ -43,7 +43,7 @@ class Pipeline:
         """Whether the unanswered commands have started, so that no more can be added."""
         self.held_bytes = 0
         """Memory that the unanswered commands hold, in bytes."""
-        self._unstarted: list[PendingJob[Any]] = []
+        self._unstarted: list[Pending[Any]] = []
         self._keys: set[bytes] = set()
         self._plain_in_a_row = 0
         self._is_mixed = False
@@ -75,7 +75,7 @@ class Pipeline:
         """Adds the outcome of the client's latest command: a `Pending`, or a result that must wait behind one."""
         self.unanswered.append((outcome, tag))
         self.held_bytes += _held_bytes(outcome)
-        if isinstance(outcome, PendingJob):
+        if isinstance(outcome, Pending):
             self._unstarted.append(outcome)
             self._keys |= outcome.job.keys
             self._plain_in_a_row = 0 if outcome.is_atomic else self._plain_in_a_row + 1
@@ -112,13 +112,13 @@ class Pipeline:
         if not self.unanswered:
             return False
         outcome, _ = self.unanswered[0]
-        return not isinstance(outcome, PendingJob) or outcome.job.is_done
+        return not isinstance(outcome, Pending) or outcome.job.is_done
 
     def remove_oldest(self) -> None:
         """Forgets the oldest command, which has got its reply, so that the jobs behind it may run."""
         outcome, _ = self.unanswered.popleft()
         self.held_bytes -= _held_bytes(outcome)
-        if isinstance(outcome, PendingJob):
+        if isinstance(outcome, Pending):
             self._scheduler.on_answered(outcome.job)
         self.has_started = bool(self.unanswered)
 
@@ -130,4 +130,4 @@ class Pipeline:
 
 
 def _held_bytes(outcome: object) -> int:
-    return _OVERHEAD_BYTES + (outcome.traits.held_bytes if isinstance(outcome, PendingJob) else 0)
+    return _OVERHEAD_BYTES + (outcome.traits.held_bytes if isinstance(outcome, Pending) else 0)

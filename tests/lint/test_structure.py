@@ -103,7 +103,7 @@ def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
     assert len(FRONT_ENDS) > 50
     assert front_ends_using("AtomicCommands", "Bootstrap", "KeyLocks") == set()
     assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
-    assert front_ends_using("job", "Job", "PendingJob", "PendingAcks", "is_atomic") == set()
+    assert front_ends_using("job", "Job", "is_atomic") == set()
     assert front_ends_using("bootstrap") <= {
         "gossip.frontends.http.reports.metrics",  # this and the next two only report the node's state
         "gossip.frontends.http.reports.status",

@@ -38,6 +38,8 @@ class PolledConnection(ABC):
     Only one thread uses a connection at a time: the event loop or a worker thread.
     """
 
+    is_unused = False
+    """Matters only to a server that queues clients (`gossip.net.capacity`)."""
     waits_to_read = True
     """Whether the event loop serves the connection when its socket is readable."""
     waits_to_write = False
@@ -52,8 +54,7 @@ class PolledConnection(ABC):
         self.socket = client
         self.address = address
         self.server = server
-        self._accepted_at = time.monotonic()
-        self.idle_since: float | None = self._accepted_at
+        self.idle_since: float | None = time.monotonic()
         """Monotonic time, in seconds, at which the connection became idle or began its lingering close. A command
         resets it to None, and the server's next sweep sets it again."""
         self.lingering = False
@@ -69,11 +70,6 @@ class PolledConnection(ABC):
     @abstractmethod
     def is_timed_out(self) -> bool:
         """Whether a request has timed out, so that the server must call `serve_ready` even without new input."""
-
-    @property
-    def is_unused(self) -> bool:
-        """Whether the client has sent nothing since the connection was accepted."""
-        return self.idle_since == self._accepted_at
 
     @property
     @abstractmethod

@@ -40,19 +40,8 @@ class CommandServer(Listener):
         self._capacity = Capacity(self.limits)
         self._rejected: dict[PolledConnection, None] = {}
         """The rejected connections that still linger, oldest first. Event loop only."""
-        self._poller = Poller(self.socket)
-
-    def notify(self, connection: PolledConnection) -> None:
-        """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
-        self._poller.notify(connection)
-
-    def update_events(self, connection: PolledConnection) -> None:
-        """Makes the poller follow the connection's current `waits_to_read` and `waits_to_write`. Event loop only."""
-        self._poller.update(connection)
-
-    def wake_at(self, deadline: float) -> None:
-        """Makes the event loop wake up by a connection's new `deadline` (monotonic seconds). Event loop only."""
-        self._poller.wake_at(deadline)
+        self._poller = poller = Poller(self.socket)
+        self.notify, self.update_events, self.wake_at = poller.notify, poller.update, poller.wake_at
 
     def stop(self) -> None:
         self.stopping = True

@@ -25,7 +25,7 @@ from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
-from gossip.frontends.http.writes import ABSENT, Outcome, Write, expiry_after, parse_attributes
+from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, parse_attributes
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
 from gossip.keyspace.keyspace import Keyspace
 from gossip.net.http.request import Request
@@ -193,13 +193,13 @@ def write_many(services: ApiServices, request: Request) -> Response:
             "to write a value, use PUT (curl -X PUT); with POST, say what to do with the key: add=5 or renew=30; "
             "to write many values, leave out k and send a JSON object",
         )
-    outcome, problems = _store_items(services, request, write, parameters, condition)
-    return with_warnings(problems, write.finish(outcome))
+    finish, problems = _store_items(services, request, write, parameters, condition)
+    return with_warnings(problems, finish())
 
 
 def _store_items(
     services: ApiServices, request: Request, write: Write, parameters: Mapping[str, str], condition: Condition | None
-) -> tuple[Outcome, Sequence[str]]:
+) -> tuple[Finish, Sequence[str]]:
     """Starts the write of the entries in the body. Also returns the fields that were ignored."""
     store = services.store
     expiry = expiry_after(store, TTL.read(parameters)) if TTL.name in parameters else 0
@@ -287,13 +287,14 @@ def _write(
         entry, created = written
         return Response(201 if created else 204, headers=(("ETag", etag(entry)),))
 
-    def start(value: bytes) -> Outcome:
+    def start(value: bytes) -> Finish:
         attributes = write.replica.policy_of(key).for_http(parse_attributes(store, parameters, content_type))
         return write.start(
             lambda keyspace: keyspace.put(key, value, attributes, condition), (key,), respond, SHOWS_VERSION
         )
 
-    return write.finish(start(request.body))
+    finish = start(request.body)
+    return finish()
 
 
 def _refuse_update(parameters: Mapping[str, str]) -> None:

@@ -15,6 +15,7 @@ Invariants:
 import io
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
@@ -24,7 +25,7 @@ from gossip.frontends.http.formats.url import parse_query, validate_key
 from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
 from gossip.frontends.http.parameters import FIRST_LINE, PREFIX, SKIP_EXISTING, WAIT
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.writes import Outcome, Write, expiry_after
+from gossip.frontends.http.writes import Finish, Write, expiry_after
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
@@ -125,12 +126,13 @@ def import_records(services: ApiServices, request: Request) -> Response:
         write = Write(services, {WAIT.name: "all", **parameters}, ATOMIC)
     else:
         write = Write(services, parameters, READ_WRITE)
-    return write.finish(_start_import(services, request, write, FIRST_LINE.read(parameters), skips_existing))
+    finish = _start_import(services, request, write, FIRST_LINE.read(parameters), skips_existing)
+    return finish()
 
 
 def _start_import(
     services: ApiServices, request: Request, write: Write, first_line: int, skips_existing: bool
-) -> Outcome:
+) -> Finish:
     with parse_lock:
         records = _parse_records(services, write.replica.policy_of, request.body, first_line)
     now = write.replica.now()
@@ -147,7 +149,7 @@ def _start_import(
     return write.start(lambda keyspace: _store_records(keyspace, live), (), respond)
 
 
-def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Outcome:
+def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Finish:
     """Writes the records whose keys no client has written or deleted at any node, in one atomic command."""
     # Keys that this node skips need no reservation, which would delay the clients that use them.
     candidates = [record for record in live if write.replica.is_unwritten(record.key)]
@@ -163,7 +165,7 @@ def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Ou
     def respond(imported: int) -> Response:
         return json_response({"imported": imported, "expired": expired, "skipped": len(live) - imported})
 
-    return write.start(store_unwritten, keys, respond) if keys else respond(0)
+    return write.start(store_unwritten, keys, respond) if keys else partial(respond, 0)
 
 
 def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:

@@ -6,6 +6,7 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
@@ -42,8 +43,8 @@ T = TypeVar("T")
 
 _Change = Callable[[Response], Response]
 
-Outcome = Response | Pending[Response]
-"""A write's response, or a `Pending` if the write waits for peers."""
+Finish = Callable[[], Response]
+"""Blocks until the peers have answered a write that has begun, and returns its response."""
 
 ABSENT = text_response(404, "none of the keys asked for is in the map")
 
@@ -119,6 +120,10 @@ def expiry_after(store: Store, ttl: float | None) -> UnixMicros:
     return store.clock.wall() + math.ceil(TTL.check(ttl) * MICROS)
 
 
+def _unchanged(response: Response) -> Response:
+    return response
+
+
 class Write:
     """An HTTP request that writes: its executor, and the wait for acks that `wait=` asks for."""
 
@@ -148,14 +153,14 @@ class Write:
         keys: Collection[bytes],
         respond: Callable[[T], Response],
         traits: Traits = PLAIN,
-        after_plain_wait: _Change | None = None,
+        after_plain_wait: _Change = _unchanged,
     ) -> Response:
         """Runs `command`, which writes `keys`, and returns the response that `respond` makes of its result.
 
         With `wait=`, blocks until peers have acked. `after_plain_wait` gets the response after the wait of a command
         that has not reserved its keys, and returns the response to send.
         """
-        return self.finish(self.start(command, keys, respond, traits), after_plain_wait)
+        return self.start(command, keys, respond, traits, after_plain_wait)()
 
     def start(
         self,
@@ -163,25 +168,28 @@ class Write:
         keys: Collection[bytes],
         respond: Callable[[T], Response],
         traits: Traits = PLAIN,
-    ) -> Outcome:
-        """Does the part of `run` before the wait, so that a caller can drop a large body before it calls `finish`."""
+        after_plain_wait: _Change = _unchanged,
+    ) -> Finish:
+        """Does the part of `run` before the wait, and returns the rest. A caller can drop a large body in between."""
         if not keys:  # a bulk write, which must be replicated while it runs
             self._executor.await_access(self._effect, is_slow=True)
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
         if isinstance(outcome, Pending):
-            return outcome.then(respond)
-        return _with_acks(respond(outcome), NO_ACKS_NEEDED) if self.waits else respond(outcome)
+            return partial(self._finish_job, outcome.then(respond), after_plain_wait)
+        return partial(self._finish_plain, respond(outcome), not keys, after_plain_wait)
 
-    def finish(self, outcome: Outcome, after_plain_wait: _Change | None = None) -> Response:
-        """Does the rest of `run`: blocks until the peers have answered, and returns the response."""
-        if isinstance(outcome, Response):
-            return outcome
+    def _finish_plain(self, response: Response, is_bulk: bool, after_wait: _Change) -> Response:
+        if acks := self._executor.await_acks(is_bulk):
+            return after_wait(_with_acks(response, acks))
+        return _with_acks(response, NO_ACKS_NEEDED) if self.waits else response
+
+    def _finish_job(self, outcome: Pending[Response], after_plain_wait: _Change) -> Response:
         outcome.start()
         try:
             response = _with_acks(outcome.result(), outcome.acks)
         except WriteRefused as error:
             return report_refusal(self._services, error).response
-        return after_plain_wait(response) if after_plain_wait and not outcome.has_reserved else response
+        return response if outcome.has_reserved else after_plain_wait(response)
 
 
 def _with_acks(response: Response, acks: Acks) -> Response:

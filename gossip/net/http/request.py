@@ -45,12 +45,11 @@ class Request:
     def __init__(
         self,
         head: RequestHead,
-        reader: Reader | None = None,
+        reader: Reader,
         send_continue: Callable[[], None] = lambda: None,
         limit: BodyLimit = NO_BODY,
-        received_body: bytes | None = None,
     ) -> None:
-        """Creates a request whose body is `received_body`, or else is received from `reader` on first use.
+        """Creates a request whose body is received from `reader` on first use.
 
         `send_continue` sends the interim response `100 Continue` to a client that waits for it.
         """
@@ -58,12 +57,12 @@ class Request:
         self.limit = limit
         self._reader = reader
         self._send_continue = send_continue
-        self._body = received_body
+        self._body: bytes | None = None
 
     @property
     def client_ip(self) -> str:
         """The client's IP address, for logs."""
-        return self._reader.client_ip if self._reader else ""
+        return self._reader.client_ip
 
     @property
     def has_body(self) -> bool:
@@ -87,8 +86,7 @@ class Request:
         """
         if self._body and len(self._body) > SMALL_BODY_BYTES:
             self._body = b""
-        if self._reader:
-            self._reader.acquire_memory(count)
+        self._reader.acquire_memory(count)
 
     def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
@@ -125,7 +123,7 @@ class Request:
         framing, reader, limit = self.head.framing, self._reader, self.limit
         if framing.length is not None and framing.length > limit.bytes:
             raise HttpError(413, limit.too_long.format(limit.bytes))
-        if reader is None or (framing.length is None and not framing.chunked):
+        if framing.length is None and not framing.chunked:
             raise HttpError(
                 411, "the length of the body is missing; send Content-Length, or use chunked encoding", close=True
             )

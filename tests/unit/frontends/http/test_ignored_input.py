@@ -9,10 +9,9 @@ import pytest
 from gossip.config.settings import SettingError
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES
-from gossip.net.http.request import Request
 from gossip.net.http.request_cache import RequestCache
 from gossip.net.http.response import HttpError, StreamResponse
-from tests.support.fakes import FakeMonotonicClock, request_of
+from tests.support.fakes import FakeMonotonicClock, request_of, request_with
 from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
 
 RECORD = b'{"key": "a", "value": "old"}'
@@ -215,7 +214,7 @@ def test_any_query_gets_the_same_response_with_the_request_cache(api):
         target = f"{rng.choice(['/keys', '/map'])}?{'&'.join(rng.sample(pairs, 3))}"
         head, endpoint, _ = cache.find(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % target.encode())
         try:
-            response = endpoint.answer(Request(head))
+            response = endpoint.answer(request_with(head))
         except HttpError as error:
             response = error.response
         assert response == api.get(target), target
@@ -247,7 +246,7 @@ def test_ttl_in_a_header_is_named_although_the_request_cache_drops_other_x_heade
         head, endpoint, _ = cache.find(
             b"PUT /map/a HTTP/1.1\r\nHost: x\r\n%b: 60\r\nContent-Length: 1\r\n\r\n" % header
         )
-        named.append(warnings(endpoint.answer(Request(head, received_body=b"1"))))
+        named.append(warnings(endpoint.answer(request_with(head, b"1"))))
     assert named == [[], ["the header 'x-ttl' is ignored; write ttl=<seconds>"]]
 
 

@@ -11,7 +11,7 @@ from gossip.net.http.reader import Reader
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits, MemoryBudget
-from tests.support.fakes import error_of, next_head, refusal_of, request_of, socket_with
+from tests.support.fakes import error_of, next_head, refusal_of, request_of, request_with, socket_with
 
 LIMIT = BodyLimit(20, "that is too large")
 
@@ -128,10 +128,10 @@ def test_chunked_body_reserves_only_its_own_size_once_it_is_read() -> None:
 
 
 def test_body_is_freed_before_its_memory_is_reserved_for_the_response() -> None:
-    head = chunked(b"").head
+    request = request_with(put(bytes(10**6)).head, bytes(10**6))
     tracemalloc.start()
     try:
-        request = Request(head, Reader(socket_with(b""), Limits()), received_body=bytes(10**6))
+        assert request.body
         assert tracemalloc.get_traced_memory()[0] > 10**6
         request.acquire_memory(10**6)
         assert tracemalloc.get_traced_memory()[0] < 10**5

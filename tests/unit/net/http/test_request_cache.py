@@ -11,11 +11,10 @@ from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.net.http.parser import parse_head
-from gossip.net.http.request import Request
 from gossip.net.http.request_cache import _BLANK_LINE, RequestCache, ShapeRules, _blank_tracing
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits
-from tests.support.fakes import text_of
+from tests.support.fakes import request_with, text_of
 from tests.support.nodes import ROOT
 from tests.unit.frontends.http.api import Api
 from tests.unit.net.http.serving import echo
@@ -105,7 +104,7 @@ def test_any_head_is_parsed_or_refused_as_without_the_cache(requests):
 
 def response_to(head, endpoint):
     try:
-        response = endpoint.answer(Request(head, received_body=b""))
+        response = endpoint.answer(request_with(head))
     except HttpError as error:
         response = error.response
     return response.status, response.content_type, response.headers, text_of(response)
