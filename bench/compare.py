@@ -51,6 +51,8 @@ class Row(NamedTuple):
     interval: float = 0.0
     """If set, requests are sent at this interval, and go to all nodes in turn. Otherwise all go to the first node."""
     nodes: int = 3
+    warm_up_samples: int = WARM_UP_SAMPLES
+    """Samples that don't count. Many nodes need seconds until they have opened their links to each other."""
 
 
 ROWS = [
@@ -67,7 +69,7 @@ ROWS = [
     Row("HTTP PUT, 100 per second", workloads.http_put, interval=0.01),
     Row("HTTP PUT with wait=all", workloads.http_waiting_put),
     Row("HTTP PUT, 8 nodes, 80 per second", workloads.http_put, interval=0.0125, nodes=8),
-    Row("HTTP PUT, 16 nodes, 160 per second", workloads.http_put, interval=1 / 160, nodes=16),
+    Row("HTTP PUT, 16 nodes, 160 per second", workloads.http_put, interval=1 / 160, nodes=16, warm_up_samples=60),
     Row("SETEX, 8 clients", workloads.redis_setex, clients=8),
     Row("SET NX, 8 clients", workloads.redis_set_nx, clients=8),
 ]
@@ -144,7 +146,7 @@ def take_samples(row: Row, clusters: Sequence[servers.Cluster], count: int) -> l
     for cluster, load in sides:
         cluster.preload(load.protocol)
     with closing(sample_in_step(row, sides) if row.clients == 1 else sample_in_turns(sides, row.clients)) as series:
-        samples = [*islice(series, WARM_UP_SAMPLES, WARM_UP_SAMPLES + count)]
+        samples = [*islice(series, row.warm_up_samples, row.warm_up_samples + count)]
     if unacked := sum(cluster.unacked_writes() for cluster in clusters):
         raise BadReply(f"{unacked:.0f} writes got too few acks in time")
     return samples
