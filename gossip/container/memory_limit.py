@@ -19,6 +19,10 @@ _STORE_FACTOR, _BASE_BYTES = 6, 64 * _MIB
 """A node needs this multiple of MAX_STORE_BYTES, plus these bytes (`docs/operate/sizing.md`)."""
 _LARGE_VALUE_BYTES, _LARGE_VALUE_EXTRA_BYTES = 8 * _MIB, 128 * _MIB
 """A MAX_VALUE_BYTES above 8 MiB needs 128 MiB more."""
+_THREAD_BYTES = 48 * 1024
+"""The memory of a connection with its thread, of which the kernel takes half."""
+_THREADS_SHARE, _MIN_THREADS = 1 / 8, 600
+"""The part of the needed memory that is for clients' threads. The minimum covers the default MAX_CONNECTIONS."""
 _UNLIMITED = 2**60
 """Cgroup v1 shows the lack of a limit as a number above this."""
 
@@ -35,13 +39,18 @@ class MemoryLimit:
         self.bytes = _read_limit(self._files)
         """The limit at the latest check; None if there is none. Kubernetes can change it while the pod runs."""
         self._logged_warning = ""
+        self._base = _BASE_BYTES + (_LARGE_VALUE_EXTRA_BYTES if settings.max_value_bytes > _LARGE_VALUE_BYTES else 0)
+        self._needed = math.ceil((_STORE_FACTOR * settings.max_store_bytes + self._base) / _MIB) * _MIB
+
+    def max_client_threads(self) -> float:
+        """Returns how many threads for clients fit into the limit beside a full map."""
+        room = (self.bytes or math.inf) - (1 - _THREADS_SHARE) * self._needed
+        return max(_MIN_THREADS, room / _THREAD_BYTES)
 
     @property
     def warning(self) -> str:
         """A sentence that says how to make a full map fit into the limit; empty if it fits."""
-        settings = self._settings
-        base = _BASE_BYTES + (_LARGE_VALUE_EXTRA_BYTES if settings.max_value_bytes > _LARGE_VALUE_BYTES else 0)
-        needed = math.ceil((_STORE_FACTOR * settings.max_store_bytes + base) / _MIB) * _MIB
+        settings, base, needed = self._settings, self._base, self._needed
         if self.bytes is None or self.bytes >= needed:
             return ""
         advice = f"raise the limit to {format_size(needed)}"

@@ -55,7 +55,9 @@ class PortLayer:
         self._credentials = credentials
         self._before_serving = sync.pauses.check
         self._router = partial(Router, ignored_input=ignored_input, port_of_path=PORT_OF_PATH)
-        self._client_threads = ThreadPool("client", lambda: spare_threads(sync.peers.size()))
+        self._client_threads = ThreadPool(
+            "client", lambda: spare_threads(sync.peers.size()), context.memory_limit.max_client_threads
+        )
         self._memory = ClientMemory(context.metrics.evicted_clients)
         self.servers: dict[str, Sequence[Listener]] = dict.fromkeys(
             ("clients", "memcached", "redis", "peers", "health"), ()

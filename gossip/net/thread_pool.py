@@ -1,6 +1,7 @@
 """The threads that serve connections. They are reused, because starting one takes longer than most requests.
 
-The system may refuse a thread at any time: a pod has a limit on processes, which its containers can't read.
+The system may refuse a thread at any time: a pod has a limit on processes, which its containers can't read. A pool
+at its own maximum acts as if the system had refused.
 
 - No job is lost: a job that gets no thread waits for the next free one. The pool's last thread never ends.
 - Spare threads: the clients' pool grows only while the system has room for further threads beside it. So peers, health
@@ -29,11 +30,14 @@ log = logging.getLogger("gossipcar.serving")
 class ThreadPool:
     """Runs each job on a thread of its own. Thread-safe."""
 
-    def __init__(self, name: str, count_spare: Callable[[], int] = lambda: 0) -> None:
+    def __init__(
+        self, name: str, count_spare: Callable[[], int] = lambda: 0, max_threads: Callable[[], float] = lambda: math.inf
+    ) -> None:
         """`count_spare` returns how many threads to leave to the rest of the process. A smaller pool leaves as many as
-        it has."""
+        it has. `max_threads` returns how many fit into memory."""
         self._name = name
         self._count_spare = count_spare
+        self._max_threads = max_threads
         self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._threads = 0
         self._free = 0
@@ -70,17 +74,15 @@ class ThreadPool:
                 spare = min(self._threads, self._count_spare())
                 if spare and self.is_limited:
                     return  # each attempt takes the spare threads for a moment
+                if self._threads >= self._max_threads():
+                    self._note_refusal("raise the memory limit")
+                    return
                 try:
                     with _holding_threads(spare):
                         for _ in range(min(max(1, spare), _MAX_IDLE_THREADS)):  # several, to share that cost
                             self._start_thread()
                 except RuntimeError:
-                    self.is_limited, self._limited_until = True, time.monotonic() + _LIMITED_SECONDS
-                    log.warning(
-                        "connections wait, because no more threads can start; lower MAX_CONNECTIONS, or raise the "
-                        "limit for threads (ulimit -u, or pids in a container)",
-                        extra={"threads": threading.active_count()},
-                    )
+                    self._note_refusal("raise the limit on threads (ulimit -u, or pids in a container)")
                     return
 
     def close(self) -> None:
@@ -91,6 +93,12 @@ class ThreadPool:
                 self._free -= 1
                 self._threads -= 1
                 self._jobs.put(None)
+
+    def _note_refusal(self, remedy: str) -> None:
+        """Notes that a thread was refused, and names the remedy."""
+        self.is_limited, self._limited_until = True, time.monotonic() + _LIMITED_SECONDS
+        extra = {"threads": threading.active_count(), "remedy": f"make the clients' pools smaller, or {remedy}"}
+        log.warning("connections wait, because no more threads can start", extra=extra)
 
     def _start_thread(self) -> None:
         threading.Thread(target=self._work, name=self._name, daemon=True).start()

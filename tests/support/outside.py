@@ -34,7 +34,7 @@ def fake_context(node_id, clock, now, rng, settings, threads=SYSTEM_THREADS) -> 
         now=now,
         threads=threads,
         rng=rng,
-        memory_limit=SimpleNamespace(bytes=None, warning="", check=lambda: None),
+        memory_limit=SimpleNamespace(bytes=None, warning="", check=lambda: None, max_client_threads=lambda: 2**20),
         cpu_limit=SimpleNamespace(cores=None, throttled_seconds=None, stats={}, start=lambda: None, check=lambda: None),
         metrics=Metrics(),
         faults=FaultReporter(),

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 GET = b"GET /map?k=a HTTP/1.1\r\nHost: localhost\r\n\r\n"
-WARNING = "no more threads can start; lower MAX_CONNECTIONS, or raise the limit for threads"
+WARNING = "make the clients' pools smaller, or raise the limit on threads"
 
 
 @pytest.fixture

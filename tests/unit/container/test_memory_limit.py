@@ -41,6 +41,12 @@ def test_limit_is_read_from_either_version_of_cgroups(set_cgroups, own, files, e
     assert limit_with().bytes == expected
 
 
+@pytest.mark.parametrize(("mebibytes", "threads"), [(128, 600), (448, 1194), (448 + 48, 2218)])
+def test_clients_get_the_threads_that_fit_beside_a_full_map(set_cgroups, mebibytes: int, threads: int) -> None:
+    set_cgroups({"memory.max": mebibytes * MIB}, "0::/")
+    assert int(limit_with().max_client_threads()) == threads
+
+
 def test_system_without_cgroups_has_no_limit(set_cgroups) -> None:
     assert (limit_with().bytes, limit_with().warning) == (None, "")
 
