@@ -22,7 +22,8 @@ _LARGE_VALUE_BYTES, _LARGE_VALUE_EXTRA_BYTES = 8 * _MIB, 128 * _MIB
 _THREAD_BYTES = 48 * 1024
 """The memory of a connection with its thread, of which the kernel takes half."""
 _THREADS_SHARE, _MIN_THREADS = 1 / 8, 600
-"""The part of the needed memory that is for clients' threads. The minimum covers the default MAX_CONNECTIONS."""
+"""The part of the needed memory that is for clients' threads. The minimum covers the default MAX_CONNECTIONS at one
+bind address."""
 _UNLIMITED = 2**60
 """Cgroup v1 shows the lack of a limit as a number above this."""
 

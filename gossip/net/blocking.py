@@ -3,9 +3,9 @@
 An event loop tries each command itself, because a switch to a worker thread takes longer than most commands. Code that
 is about to wait, or to take more than about a millisecond, calls `require_worker` first. On an event loop this ends the
 attempt, and the connection runs the command again from its start on a worker thread. An HTTP request has a thread of
-its own, and just goes on.
+its own, which only sends its deferred wake-ups, and so leaves the turnstile.
 
-Invariant: a command calls `require_worker` before it has changed anything.
+Invariant: on an event loop, a command calls `require_worker` before it has changed anything.
 """
 
 import threading

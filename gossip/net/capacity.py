@@ -80,7 +80,7 @@ class Capacity:
         """When a client was last accepted without replacing another."""
 
     def decide(self, count: int, closable: Iterable[C], lacks_threads: bool = False) -> tuple[AcceptDecision, list[C]]:
-        """Returns the verdict on the next client, and the connections that the server must close first.
+        """Returns the decision about the next client, and the connections that the server must close first.
 
         `count` is the number of open connections, without rejected ones. `closable` are those that may be closed.
         """

@@ -33,8 +33,8 @@ class ThreadPool:
     def __init__(
         self, name: str, count_spare: Callable[[], int] = lambda: 0, max_threads: Callable[[], float] = lambda: math.inf
     ) -> None:
-        """`count_spare` returns how many threads to leave to the rest of the process. A smaller pool leaves as many as
-        it has. `max_threads` returns how many fit into memory."""
+        """`count_spare` returns how many threads to leave to the rest of the process; the pool leaves no more than its
+        own size. `max_threads` returns how many fit into memory."""
         self._name = name
         self._count_spare = count_spare
         self._max_threads = max_threads
@@ -45,6 +45,7 @@ class ThreadPool:
         self.is_limited = False
         """Whether the system has lately refused a thread. `grow` resets it."""
         self._limited_until: MonotonicSeconds = -math.inf
+        self._size_at_refusal = 0
         self._is_closed = False
         self._lock = threading.Lock()
         self._growing = threading.Lock()
@@ -68,22 +69,13 @@ class ThreadPool:
 
     def grow(self) -> None:
         """Starts threads for the jobs that wait, as far as the system allows."""
-        with self._growing:
-            self.is_limited = time.monotonic() < self._limited_until
-            while self._free < 0:
-                spare = min(self._threads, self._count_spare())
-                if spare and self.is_limited:
-                    return  # each attempt takes the spare threads for a moment
-                if self._threads >= self._max_threads():
-                    self._note_refusal("raise the memory limit")
+        self.is_limited = time.monotonic() < self._limited_until
+        while self._free < 0 and self._growing.acquire(blocking=False):  # otherwise, its holder sees the job
+            try:
+                if not self._add_threads():
                     return
-                try:
-                    with _holding_threads(spare):
-                        for _ in range(min(max(1, spare), _MAX_IDLE_THREADS)):  # several, to share that cost
-                            self._start_thread()
-                except RuntimeError:
-                    self._note_refusal("raise the limit on threads (ulimit -u, or pids in a container)")
-                    return
+            finally:
+                self._growing.release()
 
     def close(self) -> None:
         """Makes each thread end once it is idle."""
@@ -94,9 +86,27 @@ class ThreadPool:
                 self._threads -= 1
                 self._jobs.put(None)
 
+    def _add_threads(self) -> bool:
+        """Starts a batch of threads, so that they share one probe for the spare ones. Returns whether it has."""
+        spare, room = min(self._threads, self._count_spare()), self._max_threads() - self._threads
+        if spare and self.is_limited and self._threads >= self._size_at_refusal:
+            return False  # each probe briefly occupies the spare threads
+        if room < 1:
+            self._note_refusal("raise the memory limit")
+            return False
+        try:
+            with _holding_threads(spare):
+                for _ in range(int(min(max(1, spare), _MAX_IDLE_THREADS, room))):
+                    self._start_thread()
+        except RuntimeError:
+            self._note_refusal("raise the limit on threads (ulimit -u, or pids in a container)")
+            return False
+        return True
+
     def _note_refusal(self, remedy: str) -> None:
         """Notes that a thread was refused, and names the remedy."""
         self.is_limited, self._limited_until = True, time.monotonic() + _LIMITED_SECONDS
+        self._size_at_refusal = self._threads
         extra = {"threads": threading.active_count(), "remedy": f"make the clients' pools smaller, or {remedy}"}
         log.warning("connections wait, because no more threads can start", extra=extra)
 

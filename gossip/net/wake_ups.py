@@ -27,7 +27,7 @@ def wake_soon(wake: Callable[[], object]) -> None:
 
 
 def defer_wake_ups(first: Callable[[], object] | None = None) -> None:
-    """Sends the wake-ups that the calling thread has kept, and makes it keep further ones, beginning with `first`."""
+    """Sends the calling thread's deferred wake-ups, and defers further ones. `first` is the first of those."""
     if _thread.wake_ups:
         send_wake_ups()
     _thread.wake_ups = {first: None} if first else {}

@@ -4,7 +4,8 @@ Invariants:
 
 - No gaps: changes have consecutive sequence numbers, so a watcher can tell that it has fallen behind.
 - Bounded: the log drops its oldest changes, and records nothing until the first client watches.
-- Only a change of a watched key wakes the watchers.
+- Few wake-ups: changes of unwatched keys wake the watchers only once they fill an eighth of the log. So a watcher that
+  is not asleep still moves on before its position leaves the log.
 """
 
 import threading
@@ -24,6 +25,7 @@ MAX_CHANGE_BYTES = 8 * 1024 * 1024
 LARGE_CHANGE_BYTES = MAX_CHANGE_BYTES // 4
 """The latest change with more bytes than this doesn't count towards `MAX_CHANGE_BYTES`. Otherwise, one large value
 would push the other changes out of the log, and all watchers would have to read the map again."""
+_MAX_UNTAKEN_SHARE = 1 / 8
 
 
 class Change(NamedTuple):
@@ -54,13 +56,15 @@ class Changes:
         self._wake_wanted = False
         self._is_watched: Callable[[bytes], bool] = lambda _: True
         self._unwatched_until = 0
-        """No change of a watched key lies between the last `take_news` and this sequence number."""
+        """No change of a watched key lies between the last `take_watched_range` and this sequence number."""
+        self._untaken_share = 0.0
+        """The share of the log that the changes since the last `take_watched_range` fill."""
 
     def start(self, wake: Callable[[], None]) -> None:
         """Starts recording changes.
 
-        `wake` wakes the watchers, and must not block. It is called only on request: `take_news` asks for one
-        call, which the next change of a watched key then makes.
+        `wake` wakes the watchers, and must not block. It is called only on request: once after each call of
+        `take_watched_range`.
         """
         with self._lock:
             self.recording = True
@@ -87,6 +91,7 @@ class Changes:
             self._trackers.note(client_key(key), entry)
         size = entry_size(key, entry)
         self._bytes += size
+        self._untaken_share += max(1 / MAX_CHANGES, size / MAX_CHANGE_BYTES)
         if size > LARGE_CHANGE_BYTES:
             self._large_number, self._large_bytes = self.latest, size
         while len(self._changes) > MAX_CHANGES or self._bytes - self._large_bytes > MAX_CHANGE_BYTES:
@@ -104,15 +109,15 @@ class Changes:
             self._bytes = self._large_bytes = 0
         self.notify()
 
-    def take_news(self, is_watched: Callable[[bytes], bool]) -> tuple[int, int]:
-        """Returns two sequence numbers, between which lie all changes of watched keys since the last call.
+    def take_watched_range(self, is_watched: Callable[[bytes], bool]) -> tuple[int, int]:
+        """Returns (after, latest): each change of a watched key since the last call has a number in (after, latest].
 
-        The second is the latest change's. The next change of a key that `is_watched` wakes the watchers once.
-        `is_watched` is called with the store's lock held.
+        The next change of a key that `is_watched` wakes the watchers once. `is_watched` is called with the store's lock
+        held.
         """
         with self._lock:
             after, self._unwatched_until = self._unwatched_until, self.latest
-            self._wake_wanted, self._is_watched = self.recording, is_watched
+            self._wake_wanted, self._is_watched, self._untaken_share = self.recording, is_watched, 0.0
             return after, self.latest
 
     def watch_more(self, after: int) -> None:
@@ -174,6 +179,6 @@ class Changes:
 
     def notify(self) -> None:
         """Wakes the watchers, if they wait for a change and there is one. Call this without the store's lock."""
-        if self._wake_wanted and self._unwatched_until < self.latest:
+        if self._wake_wanted and (self._unwatched_until < self.latest or self._untaken_share > _MAX_UNTAKEN_SHARE):
             self._wake_wanted = False
             self._wake()

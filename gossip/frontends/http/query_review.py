@@ -48,7 +48,7 @@ _NUMBER = "[0-9][0-9.]*"
 """A cache buster without a name: a time, or a random fraction."""
 
 _MAX_REVIEWED = 32
-"""The most parameters of a query that are reviewed, besides repeatable ones."""
+"""The most parameters of a query that are reviewed, besides repeatable ones. It bounds a review's time."""
 
 
 class Problem(NamedTuple):

@@ -1,7 +1,7 @@
 """The handler of the peer port, which recognizes the head that nodes send without the general HTTP parser.
 
 Each write of a cluster arrives at every other node as a push, and usually wakes an idle process whose CPU caches are
-cold. Each step of a general HTTP request is then several times as dear as under load.
+cold. Each step of a general HTTP request then takes several times as much CPU as under load.
 
 Invariant: the shortcut makes no checks of its own. It calls `answer_small`, and so does the route for a small message
 whose head a proxy has rewritten.

@@ -32,10 +32,10 @@ class RequestHandler(BaseHTTPRequestHandler):
 
     def handle_one_request(self) -> None:
         connection, turnstile = self.request, self.server.turnstile
-        if not connection.has_last_response:  # that may have been a stream
+        if not connection.has_last_response:  # as it may have when it returns from the streamer
             try:
                 if is_busy := turnstile is not None and turnstile.waiting > 0:
-                    turnstile.enter()  # a busy client's next request arrives meanwhile, so its thread wakes only once
+                    turnstile.enter()  # before reading: the next request arrives meanwhile, which saves a wake-up
                 connection.await_request(is_due=is_busy)
                 self.serve()
             finally:

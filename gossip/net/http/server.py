@@ -88,7 +88,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
     def stop(self) -> None:
         self.stopping = True
         if self.alive:
-            # This connection is never accepted, so `serve_forever` stays awake until it sees the shutdown.
+            # Wakes `serve_forever`: this connection is never accepted, so the listening socket stays readable.
             is_listening(str(self.server_address[0]), self.port)
             self.shutdown()
         self.server_close()
@@ -101,7 +101,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     def get_request(self) -> tuple[Any, Any]:
         """Accepts the next client. Raises OSError if it stays in the listen backlog, or is rejected."""
-        decision = self._make_room()
+        decision = self._decide_accept()
         try:
             client, address = super().get_request()
         except OSError as error:
@@ -173,8 +173,8 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     # The connection limit
 
-    def _make_room(self) -> AcceptDecision:
-        """Returns the verdict on the next client. If it must wait, raises BlockingIOError after a moment."""
+    def _decide_accept(self) -> AcceptDecision:
+        """Returns the decision about the next client. If it must wait, raises BlockingIOError after a moment."""
         if self.stopping:
             raise BlockingIOError
         self._has_closed.clear()

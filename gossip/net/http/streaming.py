@@ -156,6 +156,11 @@ class Stream:
         self.chunk, self.unsent = b"", []
 
 
+def _resume(streams: list[Stream]) -> None:
+    for stream in streams:
+        stream.server.process_request(stream.connection, stream.connection.address)
+
+
 def _skip(chunks: list[bytes | memoryview], count: int) -> list[bytes | memoryview]:
     """Returns the list of buffers without its first `count` bytes."""
     for index, chunk in enumerate(chunks):
@@ -211,6 +216,8 @@ class Streamer:
         self._streams: dict[Stream, None] = {}
         self._awake: dict[Stream, None] = {}
         """The streams whose feeds don't sleep. Only these cost time in each pass."""
+        self._ended: list[Stream] = []
+        """The streams that have ended in this pass, and whose connections go on."""
         self._alarm_at = _NEVER
         """When to look for sleeping feeds that are due. No sleeping feed has an earlier deadline."""
         self._has_changes = False
@@ -302,7 +309,15 @@ class Streamer:
             # An exception from a bug must not end the thread, which serves all streams.
             except Exception:
                 log.exception("streaming updates failed")
+            self._hand_back()
         self._end_all()
+        self._hand_back()
+
+    def _hand_back(self) -> None:
+        """Has another thread resume the connections of ended streams, because starting their threads takes long."""
+        if ended := self._ended:
+            self._ended = []
+            ended[0].server.threads.submit(partial(_resume, ended))
 
     def _run_once(self) -> None:
         """Waits for a socket event or the next deadline, and then sends to the streamed responses that are ready."""
@@ -372,6 +387,7 @@ class Streamer:
         if not self._new:
             return
         self._collect()
+        self._serve_streams(now, collected=True)  # the updates won't be announced again
         while self._new:
             stream = self._new.popleft()
             self._streams[stream] = None
@@ -387,7 +403,7 @@ class Streamer:
             while stream.send(now):
                 if stream.feed.ended:
                     self._remove(stream)
-                    stream.server.process_request(stream.connection, stream.connection.address)
+                    self._ended.append(stream)
                     return
                 chunk = stream.feed.next_chunk(now)
                 if not chunk:

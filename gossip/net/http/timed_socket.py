@@ -1,7 +1,7 @@
 """A client's socket, plain or with TLS, whose operations block only until a deadline.
 
-The socket itself is non-blocking. With a timeout of its own, each send would poll first, and could block while the
-thread still defers its wake-ups.
+The socket itself is non-blocking. With `settimeout`, each send would poll first, and could block before the thread's
+deferred wake-ups are sent.
 """
 
 import math
@@ -58,7 +58,7 @@ class TimedSocket:
     def receive(self, deadline: MonotonicSeconds, is_due: bool = True) -> bytes:
         """Returns the next bytes. Raises ClientGone if the client has closed its side.
 
-        Unless they are due, they have probably not arrived yet, and so the method waits before its first attempt.
+        `is_due` says that they have probably arrived. Otherwise, the method polls before its first `recv`.
         """
         if self._is_tls:  # it may hold bytes that no poll sees
             self._check_lifetime()

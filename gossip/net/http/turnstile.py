@@ -8,7 +8,7 @@ import threading
 
 from gossip.net.wake_ups import defer_wake_ups, defers_wake_ups
 
-_PATIENCE_SECONDS = 0.001
+_TIMEOUT_PER_WAITER_SECONDS = 0.001
 """Seconds for which a request waits for each one ahead of it. So a slow request delays the others only briefly."""
 
 
@@ -24,7 +24,7 @@ class Turnstile:
         """Held by the thread that has come last, until it leaves."""
 
     def enter(self) -> None:
-        """Blocks until it is the calling thread's turn. The thread then defers its wake-ups, and leaves with them."""
+        """Blocks until it is the calling thread's turn. Its next `send_wake_ups` leaves the turnstile."""
         if defers_wake_ups():  # it has entered already
             return
         own = threading.Lock()
@@ -32,6 +32,6 @@ class Turnstile:
         previous, self._last = self._last, own
         if previous.locked():
             self.waiting += 1
-            previous.acquire(timeout=self.waiting * _PATIENCE_SECONDS)
+            previous.acquire(timeout=self.waiting * _TIMEOUT_PER_WAITER_SECONDS)
             self.waiting -= 1
         defer_wake_ups(own.release)

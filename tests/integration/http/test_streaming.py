@@ -75,3 +75,13 @@ def test_feed_is_asked_at_its_deadline_without_updates() -> None:
         client.sendall(GET)
         assert receive_until(client, b"4\r\nlate\r\n")
         assert time.monotonic() - started >= 0.2
+
+
+def test_update_that_is_collected_for_a_new_stream_reaches_the_older_ones() -> None:
+    older = FakeFeed(b"a")
+    with streaming(older, FakeFeed()) as made, connect(made.server) as client, connect(made.server) as other:
+        client.sendall(GET)
+        receive_until(client, b"1\r\na\r\n")
+        made.on_collect = lambda: older.chunks.append(b"b")
+        other.sendall(GET)
+        assert receive_until(client, b"1\r\nb\r\n")

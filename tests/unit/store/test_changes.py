@@ -105,11 +105,11 @@ def test_waiting_thread_is_woken_once() -> None:
     store, woken = recording_store()
     store.put(b"k", b"1")
     assert woken == []
-    assert store.changes.take_news(bool) == (0, 1)
+    assert store.changes.take_watched_range(bool) == (0, 1)
     store.put(b"k", b"2")
     store.put(b"k", b"3")
     assert woken == ["woken"]
-    assert store.changes.take_news(bool) == (1, 3)
+    assert store.changes.take_watched_range(bool) == (1, 3)
     store.delete([b"k"])
     assert woken == ["woken", "woken"]
 
@@ -117,27 +117,36 @@ def test_waiting_thread_is_woken_once() -> None:
 def test_only_a_change_of_a_watched_key_wakes_the_watchers() -> None:
     store, woken = recording_store()
     is_watched = {b"flag"}.__contains__
-    store.changes.take_news(is_watched)
+    store.changes.take_watched_range(is_watched)
     for key in (b"a", b"b"):
         store.put(key, b"v")
     assert woken == []
     for key in (b"flag", b"c"):
         store.put(key, b"v")
-    assert (woken, store.changes.take_news(is_watched)) == (["woken"], (2, 4))
+    assert (woken, store.changes.take_watched_range(is_watched)) == (["woken"], (2, 4))
+
+
+@pytest.mark.parametrize(("count", "size"), [(1300, 1), (3, 400_000)])
+def test_unwatched_changes_wake_the_watchers_before_they_overrun_the_log(count: int, size: int) -> None:
+    store, woken = recording_store()
+    store.changes.take_watched_range(set().__contains__)
+    for _ in range(count):
+        store.put(b"a", bytes(size))
+    assert (woken, store.changes.take_watched_range(bool)) == (["woken"], (count, count))
 
 
 def test_new_watcher_is_woken_for_changes_that_were_unwatched_until_it_came() -> None:
     store, woken = recording_store()
-    store.changes.take_news(set().__contains__)
+    store.changes.take_watched_range(set().__contains__)
     store.put(b"a", b"v")
     store.changes.watch_more(after=0)
-    assert (woken, store.changes.take_news(bool)) == (["woken"], (0, 1))
+    assert (woken, store.changes.take_watched_range(bool)) == (["woken"], (0, 1))
 
 
 def test_dropping_entries_resets_the_log() -> None:
     store, woken = recording_store()
     store.put(b"k", b"v")
-    store.changes.take_news(bool)
+    store.changes.take_watched_range(bool)
     assert store.drop_before(NOON - 1, 0) == 0
     assert changes_of(store, 1) == []
     assert store.drop_before(NOON, NOON) == 1

@@ -7,7 +7,8 @@
   share pages.
 - No rollback: a filter that `is_current` never gets an older value of a key after a newer one. For that, all cached
   events of a key share one read of it.
-- Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`.
+- Single thread: only the streaming thread uses `EventEncoder`, except for the method `parse_id`. Writers only ask the
+  index whether a key is watched.
 """
 
 import io
@@ -76,7 +77,7 @@ class EventEncoder:
         watched keys.
         """
         self._store.flush_counters()
-        self._previous_until, self.until = self._changes.take_news(self._index.includes)
+        self._previous_until, self.until = self._changes.take_watched_range(self._index.includes)
         self.clear_cache()
         self._matches = {}
         return self._wake_watchers() if self._watchers else 0
@@ -125,6 +126,8 @@ class EventEncoder:
     def page_after(self, number: int | None, filter: WatchFilter) -> tuple[bytes, int] | None:
         """Returns the result of `since`, but None instead of a `reset` event."""
         while number is not None:
+            if number == self.until:  # even if the log has dropped it meanwhile, or resets would follow each other
+                return b"", number
             if (number, filter) not in self._pages:
                 self._pages[number, filter] = self._encode_page(number, filter)
             page = self._pages[number, filter]

@@ -40,7 +40,7 @@ _walks = _SharedWalks()
 
 def report_usage(services: ApiServices, request: Request) -> Response:
     """Returns JSON with the map's totals, its largest key prefixes, and the keys with the largest values."""
-    services.executor.await_access(READ)
+    services.executor.await_access(READ, is_slow=True)
     total, prefixes, largest = _walks.measure(services.store)
     request.acquire_memory(max_json_bytes(keys=[large.key for large in largest]))
     return json_response(

@@ -375,3 +375,12 @@ def test_woken_watcher_gets_the_same_events_as_one_that_reads_the_whole_log(coun
     for number in range(count):
         store.put_all({b"a%d" % number: (b"1", b""), b"b%d" % number: (b"2", b"")})
     assert summary(events, 0, filter) == [f"a{number}=1" for number in range(count)]
+
+
+def test_log_that_is_overrun_between_two_turns_causes_one_reset() -> None:
+    api = WatchApi()
+    watcher = api.watch("/watch?k=flag&since=unknown")
+    api.services.events.start_turn()
+    for _ in range(10):
+        api.store.put(b"other", bytes(2**20))
+    assert [b"event: reset" in watcher.next_chunk(api.clock()) for _ in range(3)] == [True, False, False]
