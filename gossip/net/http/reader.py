@@ -103,8 +103,7 @@ class Reader:
             data = self._buffer[self._position : end]
             self._position = end
             return data
-        beginning, self._buffer, self._position = self.peek(), b"", 0
-        return receive_body(beginning, count, self._receive_into)
+        return receive_body(b"", count, self._receive_into)
 
     def read_chunked(self, limit: int, too_large: str) -> bytes:
         """Returns a decoded chunked body (RFC 9112, section 7.1), without chunk extensions and trailers.
@@ -175,6 +174,9 @@ class Reader:
             self._acquired = keep
 
     def _receive_into(self, missing: memoryview) -> int:
+        if beginning := self.peek():  # it leaves the buffer, so that it isn't held twice while the rest arrives
+            missing[: len(beginning)], self._buffer, self._position = beginning, b"", 0
+            return len(beginning)
         return self._in_time("body", partial(self._socket.receive_into, missing))
 
     def _in_time(self, part: str, receive: Callable[[MonotonicSeconds], T]) -> T:
