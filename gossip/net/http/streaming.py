@@ -384,11 +384,14 @@ class Streamer:
     def _handle_wake(self, now: float) -> None:
         """Handles a wake-up of the streaming thread: starts the streams that were handed over."""
         self._waker.clear()
-        if not self._new:
+        # A stream must start with the updates from before its request, so one that arrives from now on has to wait for
+        # the next wake-up.
+        arrived = len(self._new)
+        if not arrived:
             return
         self._collect()
         self._serve_streams(now, collected=True)  # the updates won't be announced again
-        while self._new:
+        for _ in range(arrived):
             stream = self._new.popleft()
             self._streams[stream] = None
             self._send(stream, now)

@@ -77,11 +77,16 @@ def test_feed_is_asked_at_its_deadline_without_updates() -> None:
         assert time.monotonic() - started >= 0.2
 
 
-def test_update_that_is_collected_for_a_new_stream_reaches_the_older_ones() -> None:
+def test_new_stream_collects_updates_for_all_streams_even_if_it_arrives_while_another_starts() -> None:
     older = FakeFeed(b"a")
     with streaming(older, FakeFeed()) as made, connect(made.server) as client, connect(made.server) as other:
+
+        def open_second_stream():
+            older.on_next = lambda: None
+            made.on_collect = lambda: older.chunks.append(b"b")
+            other.sendall(GET)
+            wait_until(lambda: made.streamer._new)
+
+        older.on_next = open_second_stream
         client.sendall(GET)
-        receive_until(client, b"1\r\na\r\n")
-        made.on_collect = lambda: older.chunks.append(b"b")
-        other.sendall(GET)
-        assert receive_until(client, b"1\r\nb\r\n")
+        assert receive_until(client, b"1\r\nb\r\n").endswith(b"1\r\na\r\n1\r\nb\r\n")
