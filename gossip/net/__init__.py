@@ -1,1 +1,1 @@
-"""What all ports share: listening sockets, limits and threads. `http/` has the HTTP server."""
+"""Listening sockets, connection limits and the thread pool. `http/` has the HTTP server."""

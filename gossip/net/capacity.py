@@ -51,7 +51,7 @@ class AcceptDecision(Enum):
 
 
 class OpenConnection(Protocol):
-    """What `Capacity` asks of a connection, whatever its protocol."""
+    """An open client connection of any protocol, which `Capacity` may choose to close."""
 
     lingering: bool
     """Whether the connection has sent its last response, and waits for the client to close its side."""

@@ -1,4 +1,4 @@
-"""What the servers of all ports share: a listening socket, its limits, and the thread that accepts clients."""
+"""The base class of the servers: a listening socket, its limits, and the thread that accepts clients."""
 
 import errno
 import logging

@@ -1,1 +1,1 @@
-"""What the Redis and memcached ports share: the event loop, parsing, backpressure, memory limits and acks."""
+"""The event loop and the client connection of the Redis and memcached ports."""
