@@ -169,7 +169,7 @@ def row(n: int, name: str, cost: Cost, has_target: bool = True) -> str:
 def store_without_merkle_tree() -> Store:
     """Returns a store that never updates its Merkle tree, as the baseline for the cost of a write."""
     store = Store(1, limits=StoreLimits(2**40))
-    store._table.hash_dirty_keys = store._table._dirty.clear
+    store.table.hash_dirty_keys = store.table._dirty.clear
     return store
 
 

@@ -35,8 +35,9 @@ from bench.servers import find_code
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
+from gossip.store.retention.capacity import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD
 from gossip.store.store import Store
-from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
+from gossip.store.table import StoreLimits
 from tests.support.cluster import peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports

@@ -45,7 +45,7 @@ class Bridge:
         self._store = store
         self._on_arrival = on_arrival
         self._wake: Callable[[], None] = lambda: None
-        store.attach(self)
+        store.extension.attach(self)
 
     # For the broker
 

@@ -31,12 +31,13 @@ from gossip.store.entries.attributes import (
     replace_expiry,
 )
 from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Entry, effective_expiry, last_use
-from gossip.store.entries.tombstone_rules import encode_deleted
+from gossip.store.entries.tombstone_rules import as_successor, encode_deleted
 from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
+from gossip.store.extension import ExtensionSlot
+from gossip.store.features import ChangeListener, FeatureHooks
 from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.keys.listing import KeyListing
 from gossip.store.maintenance.clock_repair import ClockRepair
-from gossip.store.maintenance.gc_freeze import GcFreezer
 from gossip.store.maintenance.passes import Maintenance
 from gossip.store.merge import Merger, MergeResult
 from gossip.store.merkle import ROOT, fingerprint
@@ -48,7 +49,7 @@ from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.tombstones import Tombstones
 from gossip.store.retention.ttl import BaseMissing, TtlChanger
-from gossip.store.table import LOCK_BATCH_SIZE, ChangeListener, Extension, Listeners, StoreLimits, Table
+from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits, Table
 
 _PERMANENT_TOMBSTONE = encode_attributes(NEVER)
 """Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
@@ -73,7 +74,7 @@ class Store:
     ) -> None:
         """`seeded_keys` have a seed at each starting node, so their tombstones are kept forever."""
         # Keep `Store` below 30 instance attributes: CPython reads the attributes of a larger object a quarter slower.
-        self._table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
+        self.table = table = Table(node_id, clock or HybridClock(), limits or StoreLimits())
         self.node_id, self.clock, self.limits = node_id, table.clock, table.limits
         self.lock, self.read_mutex, self.outbox = table.lock, table.read_mutex, table.outbox
         self.eviction_policy = eviction_policy
@@ -91,39 +92,37 @@ class Store:
         """The keys of all counters. Only `get` returns a counter's total, because its shards are stored apart."""
         self._lru = LruIndex(table)
         self.census = CacheCensus(self._lru, cache_prefixes)
-        self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys)
-        self.expiry = Expiry(table, self.tombstones, self.capacity, counters)
+        self.extension = ExtensionSlot(table)
+        self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys, self.extension)
+        self.expiry = Expiry(table, self.tombstones, self.capacity, counters, self.changes)
         self.cache = LruEvictor(table, self._lru, self.census, self.capacity, self.expiry, counters.shards)
         self._maintenance = Maintenance(table, counters, self.expiry, self.cache)
         self.clock_repair = ClockRepair(table, counters, self.cache, self._maintenance)
         self._ttl_changer = TtlChanger(table, counters.shards)
         self._listing = KeyListing(table, self.counter_keys)
-        self._merger = Merger(table, counters, self.expiry, self.cache)
-        self.replication_lag = self._merger.replication_lag
-        self._register_listeners()
-
-    def _register_listeners(self) -> None:
-        """Subscribes expiry, eviction, counters and the rest to entry changes. Callbacks run in the listed order."""
-        listeners = Listeners(
-            tombstone=[self.tombstones.on_change],
-            expiry=[self.expiry.queue.move],
-            last_use=[self._lru.on_change, self.census.on_change] if self.cache_prefixes else [self._lru.on_change],
-            internal=[self.cache.on_internal_change, self._counters.on_internal_change],
-            # The counters' callback comes last. It may change shards, and watchers must see those changes after the
-            # change that caused them.
-            change=[self._listing.on_change, self.changes.on_change, self._counters.on_change],
-            drop=[self.changes.on_drop],
-            catch_up=[self.clock_repair.repair_key, self.cache.remove_if_flushed],
-            unlocked=[GcFreezer(self._table).freeze_if_due, self.cache.enforce_limits, self.changes.notify],
+        self._merger = Merger(table)
+        self._hooks = FeatureHooks(
+            table,
+            counters=counters,
+            expiry=self.expiry,
+            lru=self._lru,
+            census=self.census if cache_prefixes else None,
+            evictor=self.cache,
+            listing=self._listing,
+            changes=self.changes,
+            extension=self.extension,
+            maintenance=self._maintenance,
+            clock_repair=self.clock_repair,
         )
-        self._table.subscribe(listeners)
+        table.set_hooks(self._hooks)
+        self.replication_lag = self._hooks.replication_lag
 
     # Reading
 
     @property
     def entries(self) -> int:
         """Number of stored entries, including tombstones and counter shards."""
-        return self._table.entries
+        return self.table.entries
 
     @property
     def key_count(self) -> int:
@@ -133,12 +132,12 @@ class Store:
     @property
     def total_bytes(self) -> int:
         """Bytes of the keys, values and attributes of all stored entries."""
-        return self._table.total_bytes
+        return self.table.total_bytes
 
     def get(self, key: bytes) -> Entry | None:
         """Returns the entry that a client sees: the unexpired value, or a counter's total; None without a value."""
         if key not in self.counter_keys:
-            return self._unexpired(self.get_stored(key) if self.cache.is_flushing else self._table.find(key))
+            return self._unexpired(self.table.read(key))
         while True:
             stored = self.get_stored(key)
             visible = self._visible(key, stored)
@@ -154,8 +153,8 @@ class Store:
         if key not in self.counter_keys and (entry := self.get(key)):
             return entry
         with self.lock:
-            self._table.catch_up([key])
-            stored = self._table.find(key)
+            self.table.apply_passes([key])
+            stored = self.table.find(key)
             entry = self._visible(key, stored)
             if entry is None and stored and stored.value is not None:
                 self.expiry.expire([key], self.clock.wall())
@@ -164,19 +163,14 @@ class Store:
 
     def get_stored(self, key: bytes) -> Entry | None:
         """Returns the key's stored entry, even a tombstone or an expired value; None if it has none or was flushed."""
-        if not self.cache.is_flushing:
-            return self._table.find(key)
-        entry = self._table.find(key)
-        return None if entry is None or self.cache.is_flushed(entry) else entry
+        return self.table.read(key)
 
     def get_all_stored(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each key with an entry, even a tombstone or an expired value.
 
         Entries that a cache flush has deleted are left out.
         """
-        if not self.cache.is_flushing:
-            return self._table.find_all(keys)
-        return [(key, entry) for key, entry in self._table.find_all(keys) if not self.cache.is_flushed(entry)]
+        return self.table.read_all(keys)
 
     def _visible(self, key: bytes, stored: Entry | None) -> Entry | None:
         """Returns the entry that a client sees for a key whose stored entry is `stored`; None if there is no value."""
@@ -193,7 +187,7 @@ class Store:
         """Returns whether the key is a counter: it has shards, or its value comes from a fold."""
         if key in self.counter_keys:
             return True
-        entry = self._table.find(key)
+        entry = self.table.find(key)
         return entry is not None and entry.value is not None and is_fold(entry)
 
     def touch(self, key: bytes) -> None:
@@ -202,7 +196,7 @@ class Store:
 
     def is_flushable(self, key: bytes) -> bool:
         """Returns whether the key's value is a cache entry or a Redis client's, so that a flush deletes it."""
-        entry = self._table.find(key)
+        entry = self.table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True
         return any(shard.persistent for shard in [*self._counters.shards.shards_of(key).values()])
@@ -214,7 +208,7 @@ class Store:
 
         The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
         """
-        return self._maintenance.items(subtree, first)
+        return self.table.items(subtree, first)
 
     def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
         """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Some may have no value."""
@@ -258,10 +252,10 @@ class Store:
         `attributes` is encoded metadata, such as the expiry. `condition` gets the key's current entry, and must return
         True. Raises StoreFull, StoreDraining or ConditionFailed; the store is then unchanged.
         """
-        table = self._table
+        table = self.table
         with self.lock:
             if table.running_passes:
-                table.catch_up([key])
+                table.apply_passes([key])
             old = table.find(key)
             attributes = self.expiry.inherit(key, old, attributes)
             visible = self._visible(key, old)
@@ -288,14 +282,14 @@ class Store:
                 # them. But a TTL ends at most about 30 years after the timestamp, so those with a TTL get one in 2020.
                 stamp = REVISED_SEED_TIME if expiry_of(attributes) else SEED_TIME
                 entry = Entry(stamp=stamp, origin=0, value=value, attributes=attributes)
-                self._table.set(key, entry._replace(origin=fingerprint(key, entry)))
+                self.table.set(key, entry._replace(origin=fingerprint(key, entry)))
 
     def put_all(self, items: Mapping[bytes, tuple[bytes, bytes]], condition: Condition | None = None) -> int:
         """Writes all of the items, given as key -> (value, attributes), or none. Returns the number of new keys.
 
         The condition must hold for each key. Raises StoreFull, StoreDraining or ConditionFailed.
         """
-        table = self._table
+        table = self.table
         with self.lock:
             visible = self._check_condition(items, condition)
             items = {
@@ -327,11 +321,11 @@ class Store:
         ConditionFailed, NotAnInteger if the key has a value that is not an integer, and OutOfRange if `accepts` returns
         False for the new total.
         """
-        table, shards = self._table, self._counters.shards
+        table, shards = self.table, self._counters.shards
         with self.lock:
             if self.draining:
                 raise StoreDraining
-            table.catch_up([key])
+            table.apply_passes([key])
             plain = table.find(key)
             if condition and not condition(self._visible(key, plain)):
                 raise ConditionFailed
@@ -398,7 +392,7 @@ class Store:
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
                 self.touch(key)
-        self._table.after_change()
+        self.table.after_change()
         return visible
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int = 1) -> tuple[bool, int, int]:
@@ -425,7 +419,7 @@ class Store:
         With `unseen`, keys without a value get a tombstone as well, because a peer may have a value. Raises StoreFull,
         StoreDraining or ConditionFailed.
         """
-        table = self._table
+        table = self.table
         with self.lock:
             if self.draining:
                 raise StoreDraining
@@ -444,10 +438,10 @@ class Store:
         Needs no room, and evicts nothing else. A key without a value gets a short-lived tombstone, because an older
         write of a peer may be on its way.
         """
-        table = self._table
+        table = self.table
 
         def drop(batch: list[bytes]) -> None:
-            table.catch_up(batch)
+            table.apply_passes(batch)
             for key in batch:
                 old = table.find(key)
                 if self._visible(key, old):
@@ -490,8 +484,8 @@ class Store:
 
         Raises ConditionFailed unless the caller's `condition`, if any, holds for each of these entries.
         """
-        self._table.catch_up(keys)
-        visible = {key: self._visible(key, self._table.find(key)) for key in keys}
+        self.table.apply_passes(keys)
+        visible = {key: self._visible(key, self.table.find(key)) for key in keys}
         if condition and not all(map(condition, visible.values())):
             raise ConditionFailed
         return visible
@@ -511,7 +505,7 @@ class Store:
 
     def written_at(self, key: bytes) -> UnixMicros:
         """Returns the timestamp of the key's last write or delete, not counting increments; 0 if there is none."""
-        stored = self._table.find(key)
+        stored = self.table.find(key)
         if key not in self.counter_keys:
             return stored.stamp if stored else 0
         # A counter's shards may have arrived before their base.
@@ -546,10 +540,10 @@ class Store:
         Skips each key that was written or flushed later than `stamp`. The caller checks the capacity, holds the
         keys' `KeyLocks`, and replicates the entries. Raises StoreDraining.
         """
-        table = self._table
+        table = self.table
 
         def write(keys: list[bytes]) -> None:
-            table.catch_up(keys)
+            table.apply_passes(keys)
             for key in keys:
                 (value, attributes), old = items[key], table.find(key)
                 if old and old.stamp >= stamp:
@@ -573,29 +567,26 @@ class Store:
 
     def on_change(self, listener: ChangeListener) -> None:
         """Has `listener` called for each change of an entry, with the store's lock held."""
-        self._table.subscribe(Listeners(change=[listener]))
-
-    def attach(self, extension: Extension) -> None:
-        """Registers `extension`, to be told when its entries change. Call this once, while the store is empty."""
-        self._table.attach(extension)
+        self._hooks.subscribe(listener)
 
     def write_internal(self, key: bytes, value: bytes, attributes: bytes) -> None:
         """Writes an internal entry outside the map, such as a pub/sub batch, even while the node drains.
 
         The caller holds `lock`, and replicates the entry.
         """
-        self._table.set_next(key, Entry(self.clock.issue(), self.node_id, value, attributes))
+        entry = Entry(self.clock.issue(), self.node_id, value, attributes)
+        self.table.set(key, as_successor(entry, self.table.find(key)))
 
     # Replication
 
     def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
-        """Merges a peer's (key, entry) pairs by last write wins. Returns how many were applied, stale and refused."""
+        """Merges a peer's (key, entry) pairs by last write wins. Returns how many were applied, ignored and refused."""
         return self._merger.merge(items)
 
     def fingerprint(self) -> int:
         """Returns the Merkle tree's root hash, after a short sweep. Stores with equal hashes hold the same entries."""
         self._maintenance.refresh()
-        return self._table.merkle_tree.fingerprint(ROOT)
+        return self.table.merkle_tree.fingerprint(ROOT)
 
     def refresh(self) -> None:
         """Makes a short sweep, so that the Merkle tree can be compared with a peer's."""
@@ -604,16 +595,7 @@ class Store:
     def unswept_fingerprint(self) -> int:
         """Returns the root hash of the entries as they are stored, expired ones included. Never takes long."""
         self._maintenance.update_tree()
-        return self._table.merkle_tree.fingerprint(ROOT)
-
-    def fingerprint_of(self, key: bytes, entry: Entry) -> int:
-        """Returns the hash of one entry in the Merkle tree."""
-        return self._table.fingerprint_of(key, entry)
-
-    def child_hashes(self, subtree: int) -> tuple[int, ...]:
-        """Returns the hashes of a Merkle subtree's 16 children. They may lack the changes since the last call of
-        `fingerprint`, which brings the tree up to date."""
-        return self._table.merkle_tree.child_hashes(subtree)
+        return self.table.merkle_tree.fingerprint(ROOT)
 
     def flush_counters(self) -> None:
         """Writes the entries of buffered counter increments and rate-limit hits, so that they can be replicated."""
@@ -625,7 +607,7 @@ class Store:
 
     def recent_writes(self) -> list[bytes]:
         """Returns the keys last written on this node, the latest first. A key may be listed several times."""
-        return self._table.recent.latest_first()
+        return self.table.recent.latest_first()
 
     def observe_time(self, latest: UnixMicros) -> bool:
         """Advances the clock past a peer's latest timestamp. Returns False instead if that is too far in the future.
@@ -633,7 +615,7 @@ class Store:
         So a node that restarts with a slower clock writes above its own earlier timestamps from its first contact on.
         """
         with self.lock:
-            if latest > self._table.max_time:
+            if latest > self.table.max_time:
                 return False
             self.clock.observe(latest)
             return True

@@ -1,7 +1,7 @@
 """The table: a lock-guarded dict from keys to entries, with its size totals and its Merkle tree.
 
 There is one small dict for each leaf of the Merkle tree, so listing a leaf needs no second index of the keys. The table
-knows none of the store's features, such as expiry, eviction and counters. They follow its changes through `Listeners`.
+knows none of the store's features, such as expiry, eviction and counters. They take part through `Hooks`.
 
 A *pass* is a job that goes through all entries in batches: a cache flush, or a clock repair. A key is *dirty* if it has
 changed since it was hashed into the Merkle tree.
@@ -12,7 +12,7 @@ Invariants:
   with the lock held, unless they say otherwise.
 - Packed entries: a small entry is stored as one `bytes` object once its key is no longer dirty, and each read then
   makes a new `Entry` of it. So compare entries with `==`, never with `is`. No other module sees the packed form.
-- One write path: every change goes through `Table.set`, which calls the listeners.
+- One write path: every change goes through `Table.set`, which calls the hook `on_change`.
 - Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
   as a counter, is hashed once per update of the tree, however often it has changed.
 """
@@ -21,19 +21,19 @@ import struct
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field, fields
 from itertools import compress, islice
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, TypeVar
 from zlib import crc32
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
-from gossip.store.entries.entry import INTERNAL, Entry, entry_size, expiry_and_last_use, new_entry
-from gossip.store.entries.tombstone_rules import add_shadowed_expiry, last_expiry
+from gossip.store.entries.entry import INTERNAL, Entry, new_entry
+from gossip.store.hooks import Hooks
 from gossip.store.merkle import (
     FANOUT,
     FIRST_LEAF,
     LEAF_SHIFT,
     LEAVES,
+    ROOT,
     MerkleTree,
     fingerprint,
     leaf_indexes,
@@ -54,6 +54,10 @@ another batch each time."""
 MIN_ENTRY_LIMIT = 1_000
 """Number of entries that a store may hold however small its byte limit is. They take a third of a megabyte."""
 
+PEER_ALLOWANCE = 2
+"""Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.
+Without this slack, nodes that filled up during a network partition could not converge."""
+
 MAX_DIRTY_KEYS = 100
 """Number of keys that may be dirty. Hashing them takes 0.3 ms."""
 
@@ -69,18 +73,6 @@ with the lock held. Writes to other keys can still cause its hashing.
 
 MIN_REMEMBERED_BYTES = 64 * 1024
 """Size of a value from which its entry's fingerprint is remembered. Hashing it again would take over 0.1 ms."""
-
-ENTRY_OVERHEAD = 220
-"""The most bytes of memory that an entry takes besides its key, value and attributes (`bench/memory.py`).
-
-A packed entry takes fewer. But this figure decides when a node evicts, on which nodes of all releases must agree.
-"""
-
-CACHE_OVERHEAD = 130
-"""Bytes of memory that a cache entry takes in addition to `ENTRY_OVERHEAD`, for LRU eviction."""
-
-COUNTER_OVERHEAD = 110
-"""Bytes of memory that a counter takes in addition to the entries of its shards."""
 
 _LEAVES_PER_BRANCH = LEAVES // FANOUT
 """Number of leaves below each child of the Merkle tree's root."""
@@ -152,58 +144,6 @@ class StoreLimits(NamedTuple):
         return 350 * MIN_ENTRY_LIMIT + 6 * self.store_bytes
 
 
-class Extension(Protocol):
-    """A feature, such as pub/sub, that replicates its data as internal entries.
-
-    These entries have a memory quota apart from the store's limits.
-    """
-
-    tags: tuple[bytes, ...]
-    """The bytes that identify this feature's keys. Such a key begins with a zero byte, followed by one of these."""
-
-    def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> tuple[int, int]:
-        """Tells the extension that one of its entries has changed. Runs under the lock.
-
-        Returns the change in the (bytes, entries) that fit into its quota, and so don't count against the store's
-        limits.
-        """
-
-    def after_change(self) -> None:
-        """Does follow-up work after entries have changed, such as notifying the pub/sub broker, without the lock."""
-
-
-ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
-"""A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
-
-
-@dataclass(frozen=True, slots=True)
-class Listeners:
-    """The callbacks by which expiry, eviction, counters and others learn of changed entries.
-
-    Each field is a list of callbacks. Those in the field `unlocked` run without the store's lock, all others with it.
-    `Table.set` calls `tombstone`, `expiry`, `last_use`, `internal` and `change`, in this order.
-    """
-
-    tombstone: list[ChangeListener] = field(default_factory=list)
-    """Callbacks for each change in which the old or the new entry is a tombstone."""
-    expiry: list[Callable[[bytes, UnixMicros, UnixMicros], None]] = field(default_factory=list)
-    """Callbacks that get (key, old expiry, new expiry) when a value's expiry changes; 0 means no expiry."""
-    last_use: list[Callable[[bytes, Entry | None, Entry | None, UnixMicros, UnixMicros, int], None]] = field(
-        default_factory=list
-    )
-    """Callbacks for changes of cache entries: (key, old entry, new entry, old last use, new last use, bytes grown)."""
-    internal: list[ChangeListener] = field(default_factory=list)
-    """Callbacks for each change of an internal key, such as a counter shard's, except for pub/sub's keys."""
-    change: list[ChangeListener] = field(default_factory=list)
-    """Callbacks for each change of any key, except for pub/sub's internal keys."""
-    drop: list[Callable[[bytes, Entry], None]] = field(default_factory=list)
-    """Callbacks that get (key, old entry) after `Table.drop` has removed an entry."""
-    catch_up: list[Callable[[bytes], None]] = field(default_factory=list)
-    """Callbacks that get a key that is about to be written during a pass, and do the pass's work for it at once."""
-    unlocked: list[Callable[[], None]] = field(default_factory=list)
-    """Callbacks that run after entries have changed, once the store's lock is released, e.g. to wake watchers."""
-
-
 class Table:
     """All entries of a node by key, including tombstones and internal entries."""
 
@@ -217,26 +157,21 @@ class Table:
         self.read_mutex = threading.RLock()
         """Each read of a client holds this, so whoever holds it can change several entries without a client seeing a
         part of the change. Take it before `lock`, never after."""
-        self._listeners = Listeners()
+        self.hooks = Hooks()
         self.entries = 0
         """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""
         self.total_bytes = 0
         """Bytes of the keys, values and attributes of all stored entries."""
-        self.extension_entries = 0
-        """Number of pub/sub entries that don't fit into pub/sub's memory quota, and so are included in `entries`."""
-        self.extension_bytes = 0
-        """Bytes of pub/sub entries that don't fit into pub/sub's memory quota, and so are included in `total_bytes`."""
         self.outbox = Outbox(self.lock)
         """The keys that were written here and have not been sent to peers yet."""
         self.recent = RecentKeys()
         self.running_passes: set[object] = set()
-        """The owners of the running passes: the `LruEvictor` and the `ClockRepair`, each while it has one."""
+        """The owner of each running pass."""
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
         self._leaves: list[dict[bytes, _Stored] | None] = [None] * LEAVES
         """The entries of each Merkle leaf. This is a list, because resizing a dict would copy megabytes at a time."""
-        self._extension: Extension | None = None
         self._dirty: dict[bytes, Entry | None] = {}
         """The dirty keys, each with the old entry that the Merkle tree still includes."""
         self._dirty_bytes = 0
@@ -245,15 +180,9 @@ class Table:
         self._large_fingerprints: dict[bytes, tuple[Entry, int]] = {}
         """The hashed entry and its fingerprint by key, for values of at least `MIN_REMEMBERED_BYTES`."""
 
-    def subscribe(self, listeners: Listeners) -> None:
-        """Adds callbacks for changed entries. They run after the callbacks that were added earlier."""
-        for kind in fields(Listeners):
-            getattr(self._listeners, kind.name).extend(getattr(listeners, kind.name))
-
-    def attach(self, extension: Extension) -> None:
-        """Registers the extension, to be notified when its entries change."""
-        self._extension = extension
-        self._listeners.unlocked.append(extension.after_change)
+    def set_hooks(self, hooks: Hooks) -> None:
+        """Lets features take part in the table, its merges and its diffs. Call this while the table is empty."""
+        self.hooks = hooks
 
     # Reading
 
@@ -282,17 +211,43 @@ class Table:
                 found.append((key, stored))
         return found
 
+    def read(self, key: bytes) -> Entry | None:
+        """Returns the result of `find`, unless a running pass hides that entry."""
+        # The passes are checked first, because one may remove the entry and end right after the lookup.
+        if not self.running_passes:
+            return self.find(key)
+        entry = self.find(key)
+        return None if entry is None or self.hooks.is_hidden(entry) else entry
+
+    def read_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
+        """Returns the result of `find_all`, without the entries that a running pass hides."""
+        return self._without_hidden(self.find_all(keys)) if self.running_passes else self.find_all(keys)
+
+    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
+        """Yields (key, entry) for a Merkle subtree, except hidden entries. Takes the lock itself.
+
+        The walk begins `first` / 65,536 of the way through the subtree, and wraps around. Each leaf is a snapshot; the
+        whole is not.
+        """
+        self.hooks.before_walk(subtree)
+        self.sync_merkle_tree()
+        for index in self._occupied_leaves(subtree, first):
+            with self.lock:
+                items = self.leaf_items(index)
+                if self.running_passes:
+                    items = self._without_hidden(items)
+            yield from items
+
+    def _without_hidden(self, items: list[tuple[bytes, Entry]]) -> list[tuple[bytes, Entry]]:
+        return [(key, entry) for key, entry in items if not self.hooks.is_hidden(entry)]
+
     def leaf_items(self, index: int) -> list[tuple[bytes, Entry]]:
         """Returns (key, stored entry) for each key of a Merkle leaf. Needs no lock."""
         leaf = self._leaves[index]
         return [(key, _unpack(stored)) for key, stored in leaf.copy().items()] if leaf else []
 
-    def occupied_leaves(self, subtree: int, first: int) -> Iterator[int]:
-        """Yields the index of each non-empty leaf of a subtree. The Merkle tree must be up to date.
-
-        `first`, from 0 to 65,535, says where to begin: 0 is the subtree's first leaf, and 32,768 its middle. The walk
-        wraps around at the end.
-        """
+    def _occupied_leaves(self, subtree: int, first: int) -> Iterator[int]:
+        """Yields the index of each non-empty leaf in the order of `items`. The Merkle tree must be up to date."""
         indexes = leaf_indexes(subtree)
         begin = indexes.start + first * len(indexes) // LEAVES
         for start, stop in ((begin, indexes.stop), (indexes.start, begin)):
@@ -339,10 +294,15 @@ class Table:
             return False
         return new_bytes <= 0 or self.total_bytes + new_bytes <= self.max_bytes * allowance
 
+    def exempt(self, size: int, entries: int) -> None:
+        """Stops counting these bytes and entries against the limits. Negative numbers count them again."""
+        self.total_bytes -= size
+        self.entries -= entries
+
     # Changing
 
     def set(self, key: bytes, new: Entry | None) -> None:
-        """Replaces the key's entry and calls the listeners. None removes the entry and leaves no tombstone."""
+        """Replaces the key's entry. None removes the entry and leaves no tombstone."""
         # `leaf_index` and `entry_size` are inlined here, because each write runs this at each node.
         index = crc32(key) >> LEAF_SHIFT
         leaf = self._leaves[index]
@@ -373,64 +333,7 @@ class Table:
         dirty.setdefault(key, old)
         if len(dirty) >= MAX_DIRTY_KEYS or has_too_many_bytes:
             self.hash_dirty_keys()
-        self._notify(key, old, new, growth)
-
-    def _notify(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
-        """Calls the listeners that a change of the key concerns. Decodes the attributes once for all of them."""
-        listeners = self._listeners
-        old_expiry = old_use = new_expiry = new_use = 0
-        has_tombstone = False
-        if old is not None:
-            if old.value is None:
-                has_tombstone = True
-            elif old.attributes:
-                old_expiry, old_use = expiry_and_last_use(old)
-        if new is not None:
-            if new.value is None:
-                has_tombstone = True
-            elif new.attributes:
-                new_expiry, new_use = expiry_and_last_use(new)
-
-        if has_tombstone:
-            for listener in listeners.tombstone:
-                listener(key, old, new)
-        if old_expiry != new_expiry:
-            for on_expiry in listeners.expiry:
-                on_expiry(key, old_expiry, new_expiry)
-        if old_use or new_use:
-            for on_last_use in listeners.last_use:
-                on_last_use(key, old, new, old_use, new_use, growth)
-        if key[0] == INTERNAL:
-            if self._extension and key[1:2] in self._extension.tags:
-                self._notify_extension(self._extension, key, old, new)
-                return
-            for listener in listeners.internal:
-                listener(key, old, new)
-        for listener in listeners.change:
-            listener(key, old, new)
-
-    def _notify_extension(self, extension: Extension, key: bytes, old: Entry | None, new: Entry | None) -> None:
-        """Tells the extension that one of its entries has changed, and subtracts what fits into its quota from
-        `total_bytes` and `entries`."""
-        exempt_bytes, exempt_entries = extension.on_change(key, old, new)
-        self.total_bytes -= exempt_bytes
-        self.entries -= exempt_entries
-        self.extension_bytes -= exempt_bytes
-        self.extension_entries -= exempt_entries
-        for entry, sign in ((old, -1), (new, 1)):
-            if entry and entry.value is not None:
-                self.extension_bytes += sign * entry_size(key, entry)
-                self.extension_entries += sign
-
-    def set_next(self, key: bytes, entry: Entry) -> None:
-        """Replaces one of this node's internal entries, such as a shard, by `entry`.
-
-        If the replaced entry would expire later, `entry` records that as its shadowed expiry.
-        """
-        old = self.find(key)
-        if old:
-            entry = entry._replace(attributes=add_shadowed_expiry(entry.attributes, last_expiry(old)))
-        self.set(key, entry)
+        self.hooks.on_change(key, old, new, growth)
 
     def set_and_replicate(self, key: bytes, entry: Entry) -> None:
         """Stores an entry that was made on this node, and queues its key for replication."""
@@ -444,18 +347,11 @@ class Table:
         self.set_and_replicate(key, entry)
         return entry
 
-    def drop(self, key: bytes, old: Entry) -> None:
-        """Removes the key's entry `old` without leaving a tombstone, and calls the drop listeners."""
-        self.set(key, None)
-        for listener in self._listeners.drop:
-            listener(key, old)
-
-    def catch_up(self, keys: Iterable[bytes]) -> None:
+    def apply_passes(self, keys: Iterable[bytes]) -> None:
         """Lets the running passes handle these keys now, as they are about to be written."""
         if self.running_passes:
             for key in keys:
-                for listener in self._listeners.catch_up:
-                    listener(key)
+                self.hooks.before_write(key)
 
     def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = LOCK_BATCH_SIZE) -> None:
         """Calls `handle` with up to `size` items at a time.
@@ -473,8 +369,7 @@ class Table:
 
     def after_change(self) -> None:
         """Runs the follow-up work of a change, such as waking watchers. Call this without the lock."""
-        for listener in self._listeners.unlocked:
-            listener()
+        self.hooks.after_change()
 
     # The Merkle tree
 

@@ -82,6 +82,35 @@ def test_modules_do_not_import_each_other_in_a_circle() -> None:
     assert len([*TopologicalSorter(graph).static_order()]) == len(MODULES)
 
 
+def reached_from(modules: set[str]) -> set[str]:
+    """Returns these modules, and all of our modules that they import, also indirectly."""
+    reached = {*modules}
+    while more := {used for name in reached for used in MODULES[name] if used in MODULES} - reached:
+        reached |= more
+    return reached
+
+
+CORE = {"gossip.store.table", "gossip.store.merge", "gossip.sync.round.diff", "gossip.sync.wire.codec"}
+
+
+def test_core_imports_no_feature_even_indirectly() -> None:
+    own_parts = {"store.hooks", "store.merkle", "store.outbox", "store.recent", "sync.wire.messages"}
+    entry_format = {
+        f"store.entries.{name}" for name in ("entry", "attributes", "value_types", "collection", "sorted_set")
+    }
+    reached = {name.removeprefix("gossip.") for name in reached_from(CORE) - CORE}
+    assert {name for name in reached if LAYER[name.split(".")[0]] >= LAYER["store"]} == {
+        *own_parts,
+        *entry_format,
+        "store.errors",
+    }
+
+
+def test_core_imports_no_rule_about_entries() -> None:
+    used = {name for module in CORE for name in MODULES[module] - set(MODULES) if ".entries." in name}
+    assert {name.rpartition(".")[2] for name in used} == {"Entry", "INTERNAL", "entry_size", "latest_time", "new_entry"}
+
+
 FRONT_ENDS = {
     module_of(path): ast.parse(path.read_text()) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")
 }
@@ -123,9 +152,7 @@ def test_only_the_peer_port_has_the_signer_and_only_reports_have_all_layers() ->
 
 
 def test_peer_port_does_not_import_the_services_of_clients_even_indirectly() -> None:
-    reached = {name for name in MODULES if name.startswith("gossip.frontends.peer.")}
-    while more := {used for name in reached for used in MODULES[name] if used in MODULES} - reached:
-        reached |= more
+    reached = reached_from({name for name in MODULES if name.startswith("gossip.frontends.peer.")})
     assert "gossip.sync.round.responder" in reached
     assert reached & {"gossip.frontends.services", "gossip.frontends.http.services"} == set()
 

@@ -131,7 +131,7 @@ def delete(store):
 
 
 def evict(store):
-    store._table.set(b"second", None)
+    store.table.set(b"second", None)
 
 
 def replace_content(store):
@@ -222,7 +222,7 @@ def test_deltas_stand_for_a_commit_of_several_pushes(cluster, fault):
 
 
 def test_full_peer_refuses_a_rebuilt_value_and_gets_no_whole_one(cluster):
-    cluster.peer.store._table.max_bytes = 100
+    cluster.peer.store.table.max_bytes = 100
     commits = Commits(cluster.peer)
     assert cluster.run().is_acked
     assert (commits.forms, commits.states) == (["deltas"], [(False, b"old", b"old", b"old")])
@@ -271,7 +271,7 @@ def churn(seed, earlier_node):
         return entries
 
     for node in nodes:
-        node.store._table.max_bytes = 7 * len(LARGE)
+        node.store.table.max_bytes = 7 * len(LARGE)
         node.store.on_change(lambda key, _, new: new and new.value and key[0] and stored.add((key, new.value)))
         if voter := getattr(node.receiver._voter, "rebuild", None):
             node.receiver._voter.rebuild = partial(count, voter)

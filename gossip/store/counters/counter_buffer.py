@@ -27,8 +27,9 @@ from gossip.store.counters.pn_counter import (
     superseded_shard,
 )
 from gossip.store.counters.rate_limits import RateLimits, SharedHits
-from gossip.store.entries.entry import INTERNAL, NEVER, Entry, has_value, newest, write_of
-from gossip.store.entries.tombstone_rules import add_shadowed_expiry
+from gossip.store.entries.entry import INTERNAL, NEVER, Entry, has_value, write_of
+from gossip.store.entries.tombstone_rules import add_shadowed_expiry, as_successor
+from gossip.store.merge import newest
 from gossip.store.table import Table
 
 MAX_DIRTY_SHARDS = 100
@@ -113,7 +114,7 @@ class CounterBuffer:
         for key, make_entry in self._dirty.items():
             old = self._table.find(key)
             if entry := make_entry(key, old):
-                self._table.set_next(key, entry)
+                self._table.set(key, as_successor(entry, old))
                 if old is None or old.stamp // RECENT_MICROS != entry.stamp // RECENT_MICROS:
                     self._table.recent.append(key)
         self._dirty.clear()

@@ -1,7 +1,8 @@
-"""Entries, their expiry, and the last-write-wins rule that makes all nodes converge.
+"""Entries and their expiry.
 
 Each key has one entry: a value, or a tombstone that stands for the value's absence. `attributes.py` encodes an entry's
-attributes, and `tombstone_rules.py` says for how long a tombstone is needed.
+attributes, and `tombstone_rules.py` says for how long a tombstone is needed. `gossip.store.merge` decides which of two
+entries wins.
 
 Invariants:
 
@@ -137,23 +138,6 @@ def entry_size(key: bytes, entry: Entry) -> int:
     return len(key) + len(entry.value or b"") + len(entry.attributes)
 
 
-def newest(a: Entry, b: Entry) -> Entry:
-    """Returns the winner of two entries for one key, by last write wins; `a` if the two are equal.
-
-    The order is total, so merging is commutative, associative and idempotent: the order of delivery doesn't matter.
-    """
-    if a.stamp != b.stamp:
-        return a if a.stamp > b.stamp else b
-    if a.origin != b.origin:
-        return a if a.origin > b.origin else b
-    return a if _content(a) >= _content(b) else b
-
-
-def _content(entry: Entry) -> tuple[bool, bytes, bytes]:
-    """Returns the tie-breaker for entries with equal stamp and origin. A value beats a tombstone."""
-    return (entry.value is not None, entry.value or b"", entry.attributes)
-
-
 def write_of(entry: Entry) -> WriteId:
     """Returns the (stamp, origin) of the write that the entry's value comes from, without its revisions."""
     revision = revision_of(entry.attributes)
@@ -214,4 +198,4 @@ def expiry_and_last_use(entry: Entry) -> tuple[UnixMicros, UnixMicros]:
 
 def latest_time(entry: Entry) -> UnixMicros:
     """Returns the later of an entry's stamp and its last use."""
-    return max(entry.stamp, last_use(entry))
+    return max(entry.stamp, last_use(entry)) if entry.attributes else entry.stamp

@@ -71,6 +71,11 @@ def add_shadowed_expiry(attributes: bytes, expiry: UnixMicros, even_if_permanent
     return added if attributes < added and len(added) <= MAX_ATTRIBUTES_BYTES else attributes
 
 
+def as_successor(entry: Entry, old: Entry | None) -> Entry:
+    """Returns a node's next internal entry, such as a shard, with the shadowed expiry that replacing `old` needs."""
+    return entry._replace(attributes=add_shadowed_expiry(entry.attributes, last_expiry(old))) if old else entry
+
+
 def inherit_expiry(attributes: bytes, old: Entry | None, expiry: UnixMicros) -> bytes:
     """Returns the attributes for an entry that replaces `old`, given that the key's older values live until `expiry`.
 

@@ -68,8 +68,8 @@ class ClockRepair:
             # would not match in between.
             counter_keys = self._counters.shards.counter_keys.copy()
             most_shards = max(map(len, counter_keys.values()), default=0)
-            table.in_batches(counter_keys, table.catch_up, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
-            ahead = (key for key, entry in self._maintenance.items() if latest_time(entry) > latest_known)
+            table.in_batches(counter_keys, table.apply_passes, size=LOCK_BATCH_SIZE // (1 + most_shards) or 1)
+            ahead = (key for key, entry in table.items() if latest_time(entry) > latest_known)
             table.in_batches(ahead, self._restamp_keys)
         finally:
             with table.lock:

@@ -1,4 +1,4 @@
-"""Passes over the whole store: removing expired and evicted entries, iteration, and dropping stale entries.
+"""Passes over the whole store: removing expired and evicted entries, and dropping those of a stale node.
 
 Invariants:
 
@@ -12,13 +12,11 @@ Invariants:
 import itertools
 import math
 import time
-from collections.abc import Iterator
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import is_orphan
 from gossip.store.entries.entry import Entry, write_of
-from gossip.store.merkle import ROOT
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
 from gossip.store.table import LOCK_BATCH_SIZE, REST_SECONDS, Table
@@ -29,7 +27,7 @@ Entries that remain make the trees differ although clients see the same data, wh
 
 
 class Maintenance:
-    """Removes a store's expired and evicted entries, and iterates over its entries."""
+    """Removes a store's expired and evicted entries."""
 
     def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
         self._table = table
@@ -87,23 +85,6 @@ class Maintenance:
             self.sweep(SHORT_SWEEP_BATCHES)
         self.update_tree()
 
-    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
-        """Yields (key, entry) for a Merkle subtree, without flushed cache entries. Makes a short sweep for the root.
-
-        The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
-        """
-        table, evictor = self._table, self._evictor
-        if subtree == ROOT:
-            self.refresh()
-        else:
-            self.update_tree()
-        for index in table.occupied_leaves(subtree, first):
-            with table.lock:
-                items = table.leaf_items(index)
-                if evictor.is_flushing:
-                    items = [(key, entry) for key, entry in items if not evictor.is_flushed(entry)]
-            yield from items
-
     def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
         """Drops the entries with a timestamp up to `time_limit`, without tombstones. Returns their number.
 
@@ -132,6 +113,6 @@ class Maintenance:
             # This node's shards may be dropped below, and peers may later resend them. So store further increments
             # under a new ID, or a shard that restarts at 0 would overwrite the earlier increments.
             shards.renew_own_id()
-        table.in_batches(self.items(), drop)
+        table.in_batches(table.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)
         return dropped

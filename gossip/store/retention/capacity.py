@@ -17,13 +17,22 @@ from threading import get_ident
 from gossip.store.entries.attributes import content_type_of
 from gossip.store.entries.entry import INTERNAL, entry_size, last_use
 from gossip.store.errors import StoreFull
+from gossip.store.extension import ExtensionSlot
 from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.tombstones import Tombstones
-from gossip.store.table import CACHE_OVERHEAD, COUNTER_OVERHEAD, ENTRY_OVERHEAD, Table
+from gossip.store.table import PEER_ALLOWANCE, Table
 
-PEER_ALLOWANCE = 2
-"""Multiple of the store's limits up to which entries of peers are accepted, while writes of clients stop at the limits.
-Without this slack, nodes that filled up during a network partition could not converge."""
+ENTRY_OVERHEAD = 220
+"""The most bytes of memory that an entry takes besides its key, value and attributes (`bench/memory.py`).
+
+A packed entry takes fewer. But this figure decides when a node evicts, on which nodes of all releases must agree.
+"""
+
+CACHE_OVERHEAD = 130
+"""Bytes of memory that a cache entry takes in addition to `ENTRY_OVERHEAD`, for LRU eviction."""
+
+COUNTER_OVERHEAD = 110
+"""Bytes of memory that a counter takes in addition to the entries of its shards."""
 
 TOMBSTONE_ALLOWANCE = 1.5
 """Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are shed."""
@@ -32,11 +41,19 @@ TOMBSTONE_ALLOWANCE = 1.5
 class Capacity:
     """Measures a store against its limits. Methods are called with the store's lock held, unless they say otherwise."""
 
-    def __init__(self, table: Table, tombstones: Tombstones, lru: LruIndex, counter_keys: Collection[bytes]) -> None:
+    def __init__(
+        self,
+        table: Table,
+        tombstones: Tombstones,
+        lru: LruIndex,
+        counter_keys: Collection[bytes],
+        extension: ExtensionSlot,
+    ) -> None:
         self._table = table
         self._tombstones = tombstones
         self._lru = lru
         self._counter_keys = counter_keys
+        self._extension = extension
         self.max_memory = table.limits.memory_bytes
         """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
         self._checked_threads: set[int] = set()
@@ -55,8 +72,8 @@ class Capacity:
         """Returns the (bytes, entries) of the map's values, without tombstones and pub/sub's internal entries."""
         table, tombstones = self._table, self._tombstones
         return (
-            table.total_bytes - tombstones.size - table.extension_bytes,
-            table.entries - tombstones.count - table.extension_entries,
+            table.total_bytes - tombstones.size - self._extension.excess_bytes,
+            table.entries - tombstones.count - self._extension.excess_entries,
         )
 
     def fill(self) -> float:

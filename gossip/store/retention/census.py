@@ -10,8 +10,8 @@ from gossip.clock import UnixMicros
 from gossip.store.entries.entry import INTERNAL, Entry, entry_size
 from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
 from gossip.store.entries.writers import must_be_from_memcached
+from gossip.store.retention.capacity import ENTRY_OVERHEAD
 from gossip.store.retention.lru_index import LruIndex
-from gossip.store.table import ENTRY_OVERHEAD
 
 MAX_TAG_SHARE = 1 / 4
 """The fraction of the cache's memory up to which tags are spared. Applications seldom prune their tags, and some cache

@@ -8,6 +8,7 @@ Invariants:
 """
 
 from gossip.clock import UnixMicros
+from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.entries.attributes import encode_attributes, expiry_of, has_revision, inherits_nothing, replace_expiry
 from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, Entry, apply_expiry, entry_size
@@ -24,10 +25,13 @@ MAX_SHED_BATCHES = 2
 class Expiry:
     """Expires values and drops tombstones. Methods need the store's lock held, unless they say otherwise."""
 
-    def __init__(self, table: Table, tombstones: Tombstones, capacity: Capacity, counters: CounterBuffer) -> None:
+    def __init__(
+        self, table: Table, tombstones: Tombstones, capacity: Capacity, counters: CounterBuffer, changes: Changes
+    ) -> None:
         self._table = table
         self._capacity = capacity
         self._counters = counters
+        self._changes = changes
         self._counter_keys = counters.shards.counter_keys
         self.tombstones = tombstones
         self.queue = ExpiryQueue()
@@ -98,7 +102,12 @@ class Expiry:
         if is_changed and key in self.tombstones.seeded_keys:
             self._table.set(key, old._replace(value=None, attributes=replace_expiry(old.attributes, NEVER)))
         else:
-            self._table.drop(key, old)
+            self.discard(key, old)
+
+    def discard(self, key: bytes, old: Entry) -> None:
+        """Removes the key's stored entry `old` without leaving a tombstone, and tells the watchers."""
+        self._table.set(key, None)
+        self._changes.on_drop(key, old)
 
     def advance_gc_watermark(self, now: UnixMicros) -> bool:
         """Raises the GC watermark if it is due, unless the store is restrained. Returns whether it rose."""

@@ -33,7 +33,7 @@ class RestartGuard:
         self._expiry = expiry
         self._evictor = evictor
 
-    def drop_leftover(self, key: bytes, entry: Entry, now: UnixMicros) -> None:
+    def drop_discarded(self, key: bytes, entry: Entry, now: UnixMicros) -> None:
         """Drops a counter's plain entry if a peer may have discarded it before it incremented the key.
 
         `entry` is the peer's shard or the new counter's anchor, and is about to be merged under `key`.
@@ -56,11 +56,12 @@ class RestartGuard:
             for shard_key, shard in [*self._shards.shards_of(name).items()]:
                 if shard.is_bound and shard.base.write_id == plain.write_id:
                     table.set(shard_key, None)
-            table.drop(name, plain)
+            self._expiry.discard(name, plain)
 
-    def is_leftover(self, name: bytes, entry: Entry, old: Entry | None, now: UnixMicros) -> bool:
+    def is_discarded(self, name: bytes, entry: Entry, now: UnixMicros) -> bool:
         """Returns whether a peer's plain `entry` for the counter `name` must be ignored, because a node may have
-        discarded it before it incremented the key. `old` is the stored plain entry."""
+        discarded it before it incremented the key."""
+        old = self._table.find(name)
         if old and has_value(old, now) and old.stamp != REVISED_SEED_TIME:
             # The key has a live value that a client wrote, so the normal rule applies: the newer entry wins.
             return False

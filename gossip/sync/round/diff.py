@@ -1,4 +1,4 @@
-"""Compares what a peer has described with the store, and writes the differences into a message.
+"""Compares what a peer has described with the table, and writes the differences into a message.
 
 A message describes a subtree of the Merkle tree by its *child hashes* or, if it is small, by a *key digest*: its keys
 with their timestamps. Child hashes are answered one level deeper, and a digest with entries and *wanted* keys.
@@ -17,11 +17,10 @@ from collections import deque
 from itertools import islice
 from typing import TypeVar
 
-from gossip.store.counters.pn_counter import is_superseded_shard
 from gossip.store.entries.entry import Entry, entry_size
-from gossip.store.entries.revisions import may_be_anchor
+from gossip.store.hooks import Items
 from gossip.store.merkle import children, is_leaf
-from gossip.store.store import Store
+from gossip.store.table import Table
 from gossip.sync.wire.codec import CHILD_HASHES_BYTES, ENTRY_BYTES, KEY_DIGEST_BYTES, KEY_VERSION_BYTES, WANT_BYTES
 from gossip.sync.wire.messages import ChildHashes, KeyDigest, KeyVersion, Message
 
@@ -36,19 +35,19 @@ keys that were chosen to collide reach the limit."""
 
 
 class DiffWriter:
-    """Fills one outgoing message from the store, up to a budget in bytes."""
+    """Fills one outgoing message from the table, up to a budget in bytes."""
 
-    def __init__(self, message: Message, store: Store, rng: random.Random, budget: int, max_value_bytes: int) -> None:
+    def __init__(self, message: Message, table: Table, rng: random.Random, budget: int, max_value_bytes: int) -> None:
         """Values longer than `max_value_bytes` are left out, because the peer would refuse them."""
         self.message = message
-        self._store = store
+        self._table = table
         self._rng = rng
         self._budget = budget
         self._max_value_bytes = max_value_bytes
         self._used_bytes = 0
         self._is_full = False
-        self._added_shards: set[bytes] = set()
-        """The keys of the entries that `_add_counter` has added, and that need not be added again."""
+        self._bundled: set[bytes] = set()
+        """The keys of the entries that `_add_bundle` has added, and that need not be added again."""
 
     def answer(self, message: Message) -> None:
         """Adds the entries that a peer's `message` wants, and whatever differs from its digests and child hashes."""
@@ -62,7 +61,7 @@ class DiffWriter:
 
     def _answer_child_hashes(self, subtree: int, hashes: ChildHashes) -> None:
         """Descends into each child whose hash differs from the peer's."""
-        pairs = zip(children(subtree), hashes, self._store.child_hashes(subtree), strict=True)
+        pairs = zip(children(subtree), hashes, self._table.merkle_tree.child_hashes(subtree), strict=True)
         for child, theirs in self._rotate([(child, theirs) for child, theirs, mine in pairs if theirs != mine]):
             if self._is_full:
                 return
@@ -75,7 +74,7 @@ class DiffWriter:
         """Adds the entries that are newer here, and wants those that are newer at the peer."""
         used_before = self._used_bytes
         for key, theirs in digest.keys.items():
-            mine = self._store.get_stored(key)
+            mine = self._table.read(key)
             if mine is None or theirs.stamp > mine.stamp:
                 self._add_want(key)
             elif theirs.stamp < mine.stamp:
@@ -87,15 +86,15 @@ class DiffWriter:
             self._add_missing(digest.subtree, digest.keys)
         # A partial digest that shows no difference may hide keys that the peer lacks, so the peer compares in turn.
         elif self._used_bytes == used_before:
-            self._add_key_digest(digest.subtree, [*self._store.items(digest.subtree)])
+            self._add_key_digest(digest.subtree, [*self._table.items(digest.subtree)])
 
     def describe(self, subtree: int) -> None:
         """Adds a subtree's key digest if it is small or a leaf, and otherwise its child hashes."""
-        items = [*islice(self._store.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
+        items = [*islice(self._table.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
         elif self._take_bytes(CHILD_HASHES_BYTES):
-            self.message.child_hashes[subtree] = self._store.child_hashes(subtree)
+            self.message.child_hashes[subtree] = self._table.merkle_tree.child_hashes(subtree)
 
     def _add_key_digest(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
         if not self._take_bytes(KEY_DIGEST_BYTES):
@@ -112,20 +111,16 @@ class DiffWriter:
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
         """Adds a subtree's entries, except those that the peer has `listed`, until the message is full."""
-        for key, entry in self._store.items(subtree, first=self._rng.getrandbits(16)):
+        for key, entry in self._table.items(subtree, first=self._rng.getrandbits(16)):
             if key not in listed and not self._add_entry(key, entry):
                 return
 
     def add_keys(self, keys: deque[bytes], is_push: bool = False) -> None:
-        """Pops keys from the front of the queue and adds their entries, until the message is full.
-
-        A push leaves out the tombstones of superseded shards. The peer supersedes the shards when the write arrives.
-        If a tombstone arrived before that write, the peer would show the old total without one shard.
-        """
+        """Pops keys from the front of the queue and adds their entries, until the message is full."""
         while keys:
             key = keys[0]
-            entry = self._store.get_stored(key)
-            if entry and not (is_push and is_superseded_shard(key, entry)) and not self._add_entry(key, entry):
+            entry = self._table.read(key)
+            if entry and (not is_push or self._table.hooks.is_pushed(key, entry)) and not self._add_entry(key, entry):
                 return
             keys.popleft()
 
@@ -134,23 +129,20 @@ class DiffWriter:
         if len(entry.value or b"") > self._max_value_bytes:
             self.message.withheld += 1
             return True
-        if may_be_anchor(entry):
-            return self._add_counter(key)
-        if key in self._added_shards:
+        if (bundle := self._table.hooks.bundle(key, entry)) is not None:
+            return self._add_bundle(bundle)
+        if key in self._bundled:
             return True
         if not self._take_bytes(ENTRY_BYTES + entry_size(key, entry)):
             return False
         self.message.entries.append((key, entry))
         return True
 
-    def _add_counter(self, key: bytes) -> bool:
-        """Adds a counter's anchor with its shards, because the peer would read an anchor alone as 0."""
-        with self._store.lock:
-            items = self._store.get_all_stored(self._store.entry_keys(key))
+    def _add_bundle(self, items: Items) -> bool:
         if not self._take_bytes(sum(ENTRY_BYTES + entry_size(*item) for item in items)):
             return False
         self.message.entries += items
-        self._added_shards.update(stored for stored, _ in items)
+        self._bundled.update(stored for stored, _ in items)
         return True
 
     def _add_want(self, key: bytes) -> None:
@@ -172,4 +164,4 @@ class DiffWriter:
 
     def _checksum(self, key: bytes, entry: Entry) -> int:
         """Returns the lower 32 bits of an entry's fingerprint, which tell apart entries with equal timestamps."""
-        return self._store.fingerprint_of(key, entry) & 0xFFFF_FFFF
+        return self._table.fingerprint_of(key, entry) & 0xFFFF_FFFF

@@ -251,7 +251,7 @@ class PeerProtocol:
 
     def _writer(self, max_value_bytes: int, sender: NodeMeta | None = None) -> DiffWriter:
         message = Message(sender or self._node_meta())
-        return DiffWriter(message, self._store, self._rng, budget=self._budget, max_value_bytes=max_value_bytes)
+        return DiffWriter(message, self._store.table, self._rng, budget=self._budget, max_value_bytes=max_value_bytes)
 
     def _node_meta(self) -> NodeMeta:
         """Returns this node's current metadata, for the header of an outgoing message."""

@@ -23,7 +23,7 @@ STORED = 45_000
 @pytest.mark.release
 def test_key_churn_allocates_no_large_blocks() -> None:
     """Allocators rarely give large blocks back to the system."""
-    table = make_store()._table
+    table = make_store().table
     keys = [b"%d" % number for number in range(2 * STORED)]
     entry = Entry(1, 1, b"value", b"")
 

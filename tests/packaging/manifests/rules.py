@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 
 from gossip.config.settings import SETTINGS, SettingError, Settings, load_settings
-from gossip.store.retention.capacity import PEER_ALLOWANCE
+from gossip.store.table import PEER_ALLOWANCE
 from gossip.sync.bootstrap.verdicts import STALL_TIMEOUT_SECONDS
 from tests.packaging.manifests.manifest import Document, Manifest
 

@@ -11,7 +11,7 @@ from tests.support.fakes import make_store
 def test_entry_is_read_as_it_was_stored(value: bytes | None) -> None:
     for length in (0, 1, 127, 128, 255, 256):
         store, entry = make_store(), Entry(2**63, 2**64 - 1, value, b"\xff" * length)
-        store._table.set(b"key", entry)
+        store.table.set(b"key", entry)
         assert store.fingerprint() == fingerprint(b"key", entry)  # also packs the entry
         assert store.get_stored(b"key") == entry
         assert store.get_all_stored([b"key", b"other"]) == [*store.items()] == [(b"key", entry)]

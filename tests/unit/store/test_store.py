@@ -190,7 +190,7 @@ def test_merge_applies_newer_entries_only() -> None:
     store = make_store()
     store.merge([(b"a", Entry(5, 2, b"a5")), (b"b", Entry(5, 2, b"b5"))])
     merged = store.merge([(b"a", Entry(NOON, 1, None)), (b"b", Entry(4, 9, b"b4")), (b"c", Entry(1, 1, b"c1"))])
-    assert merged == MergeResult(applied=2, stale=1)
+    assert merged == MergeResult(applied=2, ignored=1)
     assert items_of(store) == {b"a": None, b"b": b"b5", b"c": b"c1"}
 
 
@@ -240,13 +240,13 @@ def test_peers_may_fill_the_store_to_twice_its_limit() -> None:
 
 
 def test_refusals_are_counted_by_reason_with_the_first_detail() -> None:
-    merged = MergeResult(applied=1, stale=2)
+    merged = MergeResult(applied=1, ignored=2)
     merged.refuse("large", "first")
     merged.refuse("large", "second")
     merged += MergeResult(
-        applied=3, stale=4, refused={"large": 5, "full": 1}, details={"large": "third", "full": "fourth"}
+        applied=3, ignored=4, refused={"large": 5, "full": 1}, details={"large": "third", "full": "fourth"}
     )
-    assert (merged.applied, merged.stale) == (4, 6)
+    assert (merged.applied, merged.ignored) == (4, 6)
     assert list(merged.faults()) == [("entry refused, large", "first", 7), ("entry refused, full", "fourth", 1)]
 
 
@@ -338,8 +338,8 @@ def test_first_listing_does_not_wait_for_busy_writers(monkeypatch: pytest.Monkey
     store = make_store()
     for number in range(5_000):
         store.put(b"%04d" % number, b"")
-    lock = MagicMock(wraps=store._table.lock)
-    monkeypatch.setattr(store._table, "lock", lock)
+    lock = MagicMock(wraps=store.table.lock)
+    monkeypatch.setattr(store.table, "lock", lock)
     assert store.keys_from(b"1", 2) == [b"1000", b"1001"]
     assert lock.__enter__.call_count <= 3
 

@@ -7,8 +7,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from gossip.clock import HybridClock
-from gossip.store.entries.entry import Entry, entry_size, newest
+from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.errors import StoreDraining, StoreFull
+from gossip.store.merge import newest
 from gossip.store.merkle import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -104,7 +105,7 @@ class StoreMachine(RuleBasedStateMachine):
                 self.model[key] = entry
                 self.latest = max(self.latest, entry.stamp)
         merged = self.store.merge(items)
-        assert (merged.applied, merged.stale, merged.refused) == (news, stale, refused)
+        assert (merged.applied, merged.ignored, merged.refused) == (news, stale, refused)
         assert [(kind, count) for kind, _, count in merged.faults()] == [
             (f"entry refused, {reason}", count) for reason, count in refused.items()
         ]

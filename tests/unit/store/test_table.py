@@ -119,7 +119,7 @@ def test_huge_value_is_hashed_once_for_many_changes(hashed: list[bytes]) -> None
         store.put(b"a", bytes(3 * 2**20 + number))
         store.put(neighbour, b"v")
     root = store.fingerprint()
-    checks = [store.fingerprint_of(key, entry) for key, entry in store.items()]
+    checks = [store.table.fingerprint_of(key, entry) for key, entry in store.items()]
     assert (hashed.count(b"a"), checks[0] ^ checks[1]) == (1, root)
     assert checks == [merkle.fingerprint(key, entry) for key, entry in store.items()]
     store.delete([b"a"])

@@ -27,7 +27,8 @@ from gossip.observability.near_limit import WARN_FROM
 from gossip.parsing.units import format_size
 from gossip.store.entries.attributes import flags_of
 from gossip.store.entries.value_types import SORTED_SET
-from gossip.store.table import CACHE_OVERHEAD, ENTRY_OVERHEAD, StoreLimits
+from gossip.store.retention.capacity import CACHE_OVERHEAD, ENTRY_OVERHEAD
+from gossip.store.table import StoreLimits
 
 UNKNOWN = "unknown"
 """The level of a finding about something that the server did not tell."""

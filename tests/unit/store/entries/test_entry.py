@@ -3,7 +3,8 @@
 import pytest
 
 from gossip.store.entries.attributes import content_type_of, encode_attributes, expiry_of, replace_expiry
-from gossip.store.entries.entry import Entry, entry_size, newest
+from gossip.store.entries.entry import Entry, entry_size
+from gossip.store.merge import newest
 
 LESS_THEN_MORE = {
     "time": (Entry(1, 9, b"z"), Entry(2, 1, b"a")),

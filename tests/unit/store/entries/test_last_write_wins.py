@@ -6,7 +6,8 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.store.entries.entry import Entry, newest
+from gossip.store.entries.entry import Entry
+from gossip.store.merge import newest
 from tests.unit.strategies import any_entries, few_items, near_entries, store_of
 
 entries = near_entries | any_entries

@@ -20,7 +20,7 @@ class WatchedLock:
 
     def __init__(self, store: Store) -> None:
         self.most = self._count = 0
-        table = store._table
+        table = store.table
         self._lock = table.lock
         find, find_all = table.find, table.find_all
 
@@ -105,7 +105,7 @@ class BusyLock:
     """A stand-in for a store's lock that calls `act` before each acquisition, as if another thread had come first."""
 
     def __init__(self, store: Store, act: Callable[[], object]) -> None:
-        self._table, self._lock, self._act = store._table, store._table.lock, act
+        self._table, self._lock, self._act = store.table, store.table.lock, act
         self._table.lock = self
 
     def __enter__(self) -> None:

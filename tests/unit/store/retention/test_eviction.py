@@ -314,7 +314,7 @@ def test_late_entry_that_others_have_evicted_is_ignored() -> None:
     store = make_full_store()
     store.write(b"a", b"v", FLAGS)
     merged = store.merge([(b"A", Entry(NOON, 1, b"v", FLAGS))])
-    assert (merged.applied, merged.stale) == (0, 1)
+    assert (merged.applied, merged.ignored) == (0, 1)
     assert names(store) == "BCDEFGHIJKa"
 
 

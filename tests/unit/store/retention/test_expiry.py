@@ -86,7 +86,7 @@ def test_too_old_tombstones_are_not_merged() -> None:
     store = make_store()
     old = Entry(NOON - DAY, 2, None)
     younger = Entry(NOON - DAY + 1, 2, None)
-    assert store.merge([(b"a", old), (b"b", younger)]) == MergeResult(applied=1, stale=1)
+    assert store.merge([(b"a", old), (b"b", younger)]) == MergeResult(applied=1, ignored=1)
     assert items_of(store) == {b"b": None}
 
 
@@ -119,7 +119,7 @@ def test_expired_entry_keeps_older_values_from_returning() -> None:
     store.write(b"k", b"v", expiring(5))
     wall.now = at(14)
     older = Entry(NOON - 1, 2, b"older")
-    assert store.merge([(b"k", older)]) == MergeResult(stale=1)
+    assert store.merge([(b"k", older)]) == MergeResult(ignored=1)
     wall.now = at(15)
     store.remove_expired()
     assert store.entries == 0
@@ -236,7 +236,7 @@ def test_longer_lived_value_of_a_peer_does_not_return_after_the_expiry(order: in
     wall.now = at(41)
     for each in (store, other):
         each.remove_expired()
-        assert each.merge(items[1:]) == MergeResult(stale=1)
+        assert each.merge(items[1:]) == MergeResult(ignored=1)
         assert items_of(each) == {b"k": None}
 
 

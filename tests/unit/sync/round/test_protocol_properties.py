@@ -3,7 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.store.entries.entry import Entry, newest
+from gossip.store.entries.entry import Entry
+from gossip.store.merge import newest
 from gossip.store.store import Store
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, SyncResult

@@ -1,0 +1,281 @@
+"""The rules that TTLs, eviction and counters add to the plain map, in the order in which they run (`hooks.py`).
+
+Invariants:
+
+- No bare anchor: a counter's anchor has the value 0, which the counter may never have had. So it travels in one message
+  with the counter's shards, and is merged with them while no client reads.
+- Overwritten values stay gone: a key's tombstone must be kept until all of its older values have expired, or one could
+  return. So if this node knows of an older value that expires later than the peer is aware of, the merged entry records
+  that expiry, and is sent back to the peer.
+"""
+
+from collections.abc import Callable
+
+from gossip.clock import UnixMicros
+from gossip.observability.metrics import ReplicationLag
+from gossip.store.changes import Changes
+from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
+from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
+from gossip.store.entries.entry import (
+    INTERNAL,
+    MAX_TYPE_BYTES,
+    REVISED_SEED_TIME,
+    Entry,
+    expiry_and_last_use,
+    last_use,
+)
+from gossip.store.entries.revisions import may_be_anchor
+from gossip.store.entries.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
+from gossip.store.extension import ExtensionSlot
+from gossip.store.hooks import Hooks, Items
+from gossip.store.keys.listing import KeyListing
+from gossip.store.maintenance.clock_repair import ClockRepair
+from gossip.store.maintenance.gc_freeze import GcFreezer
+from gossip.store.maintenance.passes import Maintenance
+from gossip.store.merkle import ROOT
+from gossip.store.retention.census import CacheCensus
+from gossip.store.retention.eviction import LruEvictor
+from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.restart_guard import RestartGuard
+from gossip.store.table import LOCK_BATCH_SIZE, Table
+
+ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
+"""A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
+
+_MAX_FREEING_ATTRIBUTES_BYTES = MAX_TYPE_BYTES + 100
+"""The most bytes of attributes with which an entry gets past a full store: the longest content type, and all other
+attributes that nodes write. Larger ones come only from a faulty peer."""
+
+
+class FeatureHooks(Hooks):
+    """The hooks of a store's table."""
+
+    def __init__(
+        self,
+        table: Table,
+        *,
+        counters: CounterBuffer,
+        expiry: Expiry,
+        lru: LruIndex,
+        census: CacheCensus | None,
+        evictor: LruEvictor,
+        listing: KeyListing,
+        changes: Changes,
+        extension: ExtensionSlot,
+        maintenance: Maintenance,
+        clock_repair: ClockRepair,
+    ) -> None:
+        """`census` is None if the store has no cache prefixes."""
+        self._table = table
+        self._counters = counters
+        self._counter_keys = counters.shards.counter_keys
+        self._expiry = expiry
+        self._tombstones = expiry.tombstones
+        self._lru = lru
+        self._census = census
+        self._evictor = evictor
+        self._listing = listing
+        self._changes = changes
+        self._extension = extension
+        self._maintenance = maintenance
+        self._clock_repair = clock_repair
+        self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
+        self._gc_freezer = GcFreezer(table)
+        self._listeners: list[ChangeListener] = []
+        self._started = table.clock.wall()
+        self.replication_lag = ReplicationLag()
+
+    def subscribe(self, listener: ChangeListener) -> None:
+        """Has `listener` called at the end of `on_change`, except for the extension's entries."""
+        self._listeners.append(listener)
+
+    # The table
+
+    def before_write(self, key: bytes) -> None:
+        self._clock_repair.repair_key(key)
+        self._evictor.remove_if_flushed(key)
+
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
+        # The attributes are decoded once for all features, because each write runs this at each node.
+        old_expiry = old_use = new_expiry = new_use = 0
+        if old and old.attributes and old.value is not None:
+            old_expiry, old_use = expiry_and_last_use(old)
+        if new and new.attributes and new.value is not None:
+            new_expiry, new_use = expiry_and_last_use(new)
+
+        if (old and old.value is None) or (new and new.value is None):
+            self._tombstones.on_change(key, old, new)
+        if old_expiry != new_expiry:
+            self._expiry.queue.move(key, old_expiry, new_expiry)
+        if old_use or new_use:
+            self._lru.on_change(key, old, new, old_use, new_use, growth)
+            if self._census:
+                self._census.on_change(key, old, new, old_use, new_use, growth)
+        if key[0] == INTERNAL:
+            if key[1:2] in self._extension.tags:
+                self._extension.on_change(key, old, new)
+                return
+            self._evictor.on_internal_change(key, old, new)
+            self._counters.on_internal_change(key, old, new)
+        self._listing.on_change(key, old, new)
+        self._changes.on_change(key, old, new)
+        # The counters may change shards, and watchers must see those changes after the change that caused them.
+        self._counters.on_change(key, old, new)
+        for listener in self._listeners:
+            listener(key, old, new)
+
+    def after_change(self) -> None:
+        self._gc_freezer.freeze_if_due()
+        self._evictor.enforce_limits()
+        self._changes.notify()
+        self._extension.after_change()
+
+    def is_hidden(self, entry: Entry) -> bool:
+        return self._evictor.is_flushed(entry)
+
+    def before_walk(self, subtree: int) -> None:
+        if subtree == ROOT:
+            self._maintenance.refresh()
+        else:
+            self._counters.lock_and_flush()
+
+    # The merge
+
+    def arrange(self, items: Items) -> tuple[Items, list[Items]]:
+        return _split_anchored(sorted(items, key=self._merge_order))
+
+    def _merge_order(self, item: tuple[bytes, Entry]) -> int:
+        """Returns a sort key for merging a peer's (key, entry) pairs: -1, 0 for the keys of clients, or 1.
+
+        The watermarks of the tombstone pools come first. Other internal entries come last, because a shard may need its
+        base.
+        """
+        key, _ = item
+        if key[0] != INTERNAL:
+            return 0
+        return -1 if self._tombstones.is_watermark_key(key) else 1
+
+    def before_batch(self) -> None:
+        # A peer's entry may start a new time window for a rate limit, and the buffered hits belong to the old window.
+        self._counters.flush()
+
+    def screen(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
+        table, is_internal = self._table, key[0] == INTERNAL
+        if table.running_passes:
+            self.before_write(client_key(key))
+        if (is_internal or entry.stamp == REVISED_SEED_TIME) and entry.value is not None:
+            # The peer may have begun a counter on a key after discarding the key's old entry, as by eviction. If this
+            # node still has that entry, it would look like a write that resets the counter.
+            self._restart_guard.drop_discarded(key, entry, now)
+        if is_internal:
+            rebased = self._counters.screen(key, entry, now)
+            if rebased is None:
+                return None
+            if rebased.write_id != entry.write_id:
+                changed.append(key)
+            entry = rebased
+        if entry.attributes and 0 < expiry_and_last_use(entry)[0] <= now:
+            entry = entry._replace(value=None)
+        if entry.value is None and self._is_ignored_tombstone(key, entry, now):
+            return None
+        if key in self._counter_keys and self._restart_guard.is_discarded(key, entry, now):
+            return None
+        return entry
+
+    def _is_ignored_tombstone(self, key: bytes, tombstone: Entry, now: UnixMicros) -> bool:
+        """Returns whether a peer's tombstone must not replace the stored entry, even if it is newer."""
+        old = self._table.find(key)
+        if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
+            return True
+        # A node may have shed the peer's tombstone, and then begun a counter on the key. That counter's anchor has a
+        # fixed timestamp in 2020 (`REVISED_SEED_TIME`). So the tombstone would win and delete the counter, although the
+        # counter began after the delete.
+        if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
+            return False
+        return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
+
+    def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
+        if entry.attributes != old.attributes and _records_shadowed_expiry(key, old):
+            attributes = inherit_expiry(old.attributes, entry, last_expiry(entry))
+            if attributes != old.attributes:
+                self._table.set(key, old._replace(attributes=attributes))
+                changed.append(key)
+
+    def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
+        if not entry.attributes:
+            return entry
+        _, used = expiry_and_last_use(entry)
+        may_inherit = old and (key in self._counter_keys or not inherits_nothing(entry.attributes, old.attributes))
+        if may_inherit and _records_shadowed_expiry(key, entry):
+            attributes = inherit_expiry(entry.attributes, old, self._expiry.last_expiry(key, old))
+            if attributes != entry.attributes:
+                entry = entry._replace(attributes=attributes)
+                changed.append(key)
+        return self._evictor.screen(key, entry, used, old) if used else entry
+
+    def frees_room(self, key: bytes, entry: Entry) -> bool:
+        # A TTL change, a delete, a shorter value, and a counter's anchor or fold free room or let it be freed, although
+        # their attributes may take more bytes.
+        if len(entry.attributes) > _MAX_FREEING_ATTRIBUTES_BYTES:
+            return False
+        old = self._table.find(key)
+        if old and old.value is not None and len(entry.value or b"") <= len(old.value):
+            return True
+        is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None
+        return is_tombstone_or_integer and key in self._counter_keys
+
+    def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
+        # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Seeds, and
+        # the entries that the bootstrap copies, are older than this node.
+        stamp = entry.stamp
+        is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
+        if is_new_write and not (entry.attributes and _is_ttl_change(key, entry, old)):
+            self.replication_lag.add(now - stamp)
+
+    # The diff
+
+    def is_pushed(self, key: bytes, entry: Entry) -> bool:
+        # A peer supersedes the shards itself when the write arrives. If a shard's tombstone arrived before that write,
+        # the peer would show the old total without one shard.
+        return not is_superseded_shard(key, entry)
+
+    def bundle(self, key: bytes, entry: Entry) -> Items | None:
+        if not may_be_anchor(entry):
+            return None
+        with self._table.lock:
+            return self._table.read_all([key, *self._counters.shards.keys_of(key)])
+
+
+def _split_anchored(items: Items) -> tuple[Items, list[Items]]:
+    """Returns the other entries, and batches of anchors with their shards. No counter spans two batches.
+
+    In `items`, each shard must follow its base.
+    """
+    counters: dict[bytes, Items] = {key: [] for key, entry in items if may_be_anchor(entry)}
+    if not counters:
+        return items, []
+    rest: Items = []
+    for item in items:
+        counters.get(client_key(item[0]), rest).append(item)
+    batches: list[Items] = [[]]
+    for entries in counters.values():
+        if len(batches[-1]) >= LOCK_BATCH_SIZE:
+            batches.append([])
+        batches[-1] += entries
+    return rest, batches
+
+
+def _records_shadowed_expiry(key: bytes, entry: Entry) -> bool:
+    """Returns whether the entry must record a shadowed expiry.
+
+    A shard that takes its TTL from its base need not, because the base records it.
+    """
+    return key[0] != INTERNAL or not has_revision(entry.attributes)
+
+
+def _is_ttl_change(key: bytes, entry: Entry, old: Entry | None) -> bool:
+    """Returns whether a peer's entry, which replaces `old`, comes from a TTL change."""
+    revision = revision_of(entry.attributes)
+    return revision > 0 and (key[0] != INTERNAL or old is None or revision != revision_of(old.attributes))

@@ -1,0 +1,70 @@
+"""The boundary of the core: the points at which features take part in the table, the merge and the diff.
+
+The defaults add nothing, and so give a plain map in which the last write wins. `features.py` has the overrides for
+TTLs, eviction and counters.
+"""
+
+from gossip.clock import UnixMicros
+from gossip.store.entries.entry import Entry
+
+Items = list[tuple[bytes, Entry]]
+"""(key, entry) pairs."""
+
+
+class Hooks:
+    """The hooks of a table without features. They run with the table's lock held, unless they say otherwise."""
+
+    # The table (`table.py`)
+
+    def before_write(self, key: bytes) -> None:
+        """Does the running passes' work for a key that is about to be written."""
+
+    def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
+        """Notes that a key's entry has changed, and has grown by `growth` bytes. None means no entry."""
+
+    def after_change(self) -> None:
+        """Does the follow-up work of one or more changes. Runs without the lock."""
+
+    def is_hidden(self, entry: Entry) -> bool:
+        """Returns whether readers must skip an entry, because a running pass will remove it. Needs no lock."""
+        return False
+
+    def before_walk(self, subtree: int) -> None:
+        """Brings the entries of a Merkle subtree up to date before they are listed. Runs without the lock."""
+
+    # The merge (`merge.py`). A hook adds a key to `changed` if the peer needs the key's merged entry back.
+
+    def arrange(self, items: Items) -> tuple[Items, list[Items]]:
+        """Returns the entries to merge first, and the batches of which no reader may see a part. Needs no lock."""
+        return items, []
+
+    def before_batch(self) -> None:
+        """Stores the local changes that the table lacks so far."""
+
+    def screen(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
+        """Returns a peer's entry as it competes with the stored one; None to ignore it."""
+        return entry
+
+    def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
+        """Notes that a peer's entry has lost against the stored entry `old`."""
+
+    def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
+        """Returns the entry to store for a peer's entry that has beaten `old`; None to store nothing."""
+        return entry
+
+    def frees_room(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether a full table must accept a peer's entry."""
+        return False
+
+    def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
+        """Notes that a peer's entry has replaced `old`. `latest` is the entry's `latest_time`."""
+
+    # The diff (`gossip/sync/round/diff.py`). These run without the lock.
+
+    def is_pushed(self, key: bytes, entry: Entry) -> bool:
+        """Returns False for an entry that only syncs deliver."""
+        return True
+
+    def bundle(self, key: bytes, entry: Entry) -> Items | None:
+        """Returns the entries that must share a message with this one, itself included; None if it may go alone."""
+        return None
