@@ -55,7 +55,7 @@ def write_cached(store: Store, key: bytes, value: bytes, ttl: int = 0) -> None:
     """Writes a cache entry as a memcached client does, and records one read of it for LRU eviction."""
     expiry = store.clock.wall() + ttl * MICROS if ttl else 0
     store.write(key, value, encode_attributes(expiry, flags=0))
-    store.touch(bytes([*key]))  # Copies the key, because each real request has a key object of its own.
+    store.cache.touch(bytes([*key]))  # Copies the key, because each real request has a key object of its own.
     if len(store.cache.reads) > BATCH:
         store.cache.promote_read_entries()
 
@@ -63,13 +63,13 @@ def write_cached(store: Store, key: bytes, value: bytes, ttl: int = 0) -> None:
 def write_cached_counter(store: Store, key: bytes, _: bytes) -> None:
     """Writes a cache entry and increments it, as a memcached client's `set` and `incr` do."""
     write_cached(store, key, b"1")
-    store.add(key, 1)
+    store.counters.add(key, 1)
 
 
 KINDS: dict[str, tuple[Callable[[Store, bytes, bytes], object], int]] = {
     "written": (Store.put, ENTRY_OVERHEAD),
     "received": (lambda store, key, value: store.merge([(key, Entry(store.clock.wall(), 2, value))]), ENTRY_OVERHEAD),
-    "counters": (lambda store, key, _: store.add(key, 1), ENTRY_OVERHEAD + COUNTER_OVERHEAD),
+    "counters": (lambda store, key, _: store.counters.add(key, 1), ENTRY_OVERHEAD + COUNTER_OVERHEAD),
     "cached": (write_cached, ENTRY_OVERHEAD + CACHE_OVERHEAD),
     "cached with expiry": (partial(write_cached, ttl=86_400), ENTRY_OVERHEAD + CACHE_OVERHEAD),
     "cached counters": (write_cached_counter, 2 * ENTRY_OVERHEAD + CACHE_OVERHEAD + COUNTER_OVERHEAD),

@@ -464,7 +464,7 @@ class Coordinator:
         node, grants, request = self._node, self._grants, self._release_request()
         keys = entry_keys(node.store, self._differing.union(written))
         deadline = node.now() + COMMIT_SECONDS + SECONDS_PER_ENTRY * len(keys)
-        node.store.flush_counters()
+        node.store.counters.flush()
         node.store.outbox.discard(keys)  # the entries travel with the commit, and need no push of their own
         own = Reply(node.store.node_id, node.participant.vote(node.store.node_id, request), entries=[])
         replies: Replies = {None: own}

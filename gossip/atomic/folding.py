@@ -100,7 +100,7 @@ class Folder:
             return
         self._note_outcomes()
         if not self._peers.has_all_peers():
-            if self._store.counter_keys and self._now() >= self._next_pass_at + PASS_SECONDS:
+            if self._store.counters.keys and self._now() >= self._next_pass_at + PASS_SECONDS:
                 self._next_pass_at = self._now()
                 log.info(_NOT_YET, extra={"cause": "a peer doesn't answer, or has vanished"})
             return
@@ -111,7 +111,7 @@ class Folder:
         is_due = self._now() >= self._next_pass_at or (has_grown and self._store.node_id == min(self._nodes))
         if is_due and not self._unexamined:
             self._fill_at_pass = fill
-            keys = [*self._store.counter_keys]
+            keys = [*self._store.counters.keys]
             first = self._rng.randint(0, len(keys))  # so that a batch that keeps failing doesn't end each pass
             self._unexamined, self._next_pass_at = keys[first:] + keys[:first], self._now() + PASS_SECONDS
         for batch in self._batches():
@@ -124,7 +124,7 @@ class Folder:
     def _follow_nodes(self) -> None:
         own_id = self._store.node_id
         nodes = {own_id, *(node for node in self._peers.awaited() if isinstance(node, int))}
-        owners_seen = self._store.shard_owners_seen
+        owners_seen = self._store.counters.owners_seen
         if nodes != self._nodes or owners_seen != self._shard_owners_seen:
             self._nodes, self._shard_owners_seen, self._retry_seconds = nodes, owners_seen, 1.0
             self._next_pass_at = min(self._next_pass_at, self._now() + (0 if own_id == min(nodes) else PASS_SECONDS))
@@ -152,10 +152,12 @@ class Folder:
         is_tight = self._store.capacity.fill() > TIGHT_FILL
         while self._unexamined and examined < EXAMINED_PER_TICK:
             key = self._unexamined.pop()
-            owners = self._store.shard_owners(key)
+            owners = self._store.counters.shard_owners(key)
             examined += 1 + len(owners)
             former = sum(owner not in self._nodes for owner in owners)
-            if former >= (1 if is_tight and len(owners) > 1 else MAX_FORMER_SHARDS) and self._store.plan_fold(key):
+            if former >= (1 if is_tight and len(owners) > 1 else MAX_FORMER_SHARDS) and self._store.counters.plan_fold(
+                key
+            ):
                 batch.append(key)
                 shards, key_bytes = shards + len(owners), key_bytes + len(key)
                 if shards >= BATCH_SHARDS or key_bytes >= MAX_KEYS_BYTES // 2:

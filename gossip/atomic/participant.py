@@ -108,20 +108,23 @@ class Participant:
         if floor >= request.ballot:
             return Vote(is_yes=True, floor=floor)
         if accepts_ballot and self._consents(request.keys, request.command_id % NODE_COUNTS):
-            self._store.expect_fold(request.ballot)
+            self._store.counters.expect_fold(request.ballot)
             return Vote(is_yes=True, consents=True)
         return YES
 
 
 def entry_keys(store: Store, keys: Iterable[bytes]) -> list[bytes]:
     """Returns the keys of all entries that make up the values of these keys: each key, and its counter shards."""
-    return [stored for key in keys for stored in store.entry_keys(key)]
+    return [stored for key in keys for stored in store.counters.entry_keys(key)]
 
 
 def checksums(store: Store, keys: Sequence[bytes]) -> list[int]:
     """Returns a 64-bit checksum of each key's entries. It leaves values out, because a timestamp identifies them."""
-    store.flush_counters()
-    return [sum(_checksum(entry) for _, entry in store.get_all_stored(store.entry_keys(key))) % 2**64 for key in keys]
+    store.counters.flush()
+    return [
+        sum(_checksum(entry) for _, entry in store.get_all_stored(store.counters.entry_keys(key))) % 2**64
+        for key in keys
+    ]
 
 
 def _checksum(entry: Entry) -> int:

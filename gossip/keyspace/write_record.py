@@ -84,7 +84,7 @@ class WriteRecord:
 
         The client will send these writes itself and wait for their acks, so they must not be pushed twice.
         """
-        entry_keys = [stored for key in self._pending for stored in self._store.entry_keys(key)]
+        entry_keys = [stored for key in self._pending for stored in self._store.counters.entry_keys(key)]
         self._pending.clear()
         self._store.outbox.claim(entry_keys)
         for key in entry_keys:
@@ -171,7 +171,7 @@ class WriteRecord:
         self.mark_unacked()
         cluster, began = self._count_peers(), self._store.clock.latest
         needed = min(peers, cluster)
-        keys: Iterable[bytes] = (stored for key in self._unacked for stored in self._store.entry_keys(key))
+        keys: Iterable[bytes] = (stored for key in self._unacked for stored in self._store.counters.entry_keys(key))
         have_unlisted = self._have_unlisted
         if have_unlisted is not None and len(have_unlisted) < (needed or cluster):
             keys, have_unlisted = self._keys_changed_since(self._acked_until), None

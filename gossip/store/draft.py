@@ -21,11 +21,11 @@ from typing import NamedTuple
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import FOLD_ORIGIN, integer_of
 from gossip.store.entries.attributes import split_attributes
-from gossip.store.entries.entry import Entry, has_value
+from gossip.store.entries.entry import Condition, Entry, has_value
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
-from gossip.store.store import Condition, Store
+from gossip.store.store import Store
 
 _SHARD_BYTES = 19
 """The fewest bytes that a shard takes besides its internal key and its amount. So a draft may exceed the store's
@@ -116,7 +116,7 @@ class Draft:
         # With the timestamp of a later write, an increment of the old value would also be added to that write's value.
         with self._store.lock:
             entry = self._store.get(key)
-            return _Key(entry, entry is not None, self._store.written_at(key))
+            return _Key(entry, entry is not None, self._store.counters.written_at(key))
 
     def _use(self, key: bytes, condition: Condition | None = None) -> _Key:
         state = self._keys.get(key)
@@ -165,7 +165,7 @@ class Draft:
     def is_counter(self, key: bytes) -> bool:
         """Whether the key is a counter, with the draft's changes."""
         state = self._use(key)
-        return (state.item is None and self._store.is_counter(key)) or state.is_incremented
+        return (state.item is None and self._store.counters.is_counter(key)) or state.is_incremented
 
     def is_changed(self, key: bytes) -> bool:
         """Whether any command has changed the key on this draft."""
@@ -248,7 +248,7 @@ class Draft:
             replays, increment = replays[:-1], last.amount + amount
         replays += (_Increment(increment, attributes),)
         self._set(key, _Key(entry, state.had_value, state.written_at, state.item, replays))
-        self._note_growth(len(self._store.own_shard_key(key)) + len(total) + _SHARD_BYTES)
+        self._note_growth(len(self._store.counters.own_shard_key(key)) + len(total) + _SHARD_BYTES)
         return number + amount
 
     def change_attributes(self, key: bytes, change: _ChangeAttributes, condition: Condition | None) -> Entry | None:
@@ -270,7 +270,7 @@ class Draft:
     def fold(self, key: bytes) -> bool:
         """Replaces a counter's shards by their total, even in a full store. Returns whether it did."""
         state = self._use(key)
-        item = None if self.is_overtaken(key) else self._store.plan_fold(key)
+        item = None if self.is_overtaken(key) else self._store.counters.plan_fold(key)
         if item:
             self._set(key, state._replace(item=item, is_fold=True))
         return item is not None
@@ -398,7 +398,9 @@ class Draft:
                 self._store.drop_writes(dropped)
             for key, state in replayed.items():
                 # A push would show the peers some of the changes before the others.
-                with self._store.outbox.withholding([self._store.own_shard_key(key), *self._store.entry_keys(key)]):
+                with self._store.outbox.withholding(
+                    [self._store.counters.own_shard_key(key), *self._store.counters.entry_keys(key)]
+                ):
                     self._replay(key, state)
         return [*(items | folds | dropped | replayed)]
 
@@ -415,7 +417,7 @@ class Draft:
                     attributes = store.expiry.inherit(key, store.get_stored(key), attributes)
                     sizes[key] = store.capacity.size_of(key, value, attributes)
             if state.replays and state.is_incremented:
-                shard_key = store.own_shard_key(key)
+                shard_key = store.counters.own_shard_key(key)
                 if not self._has_stored_value(shard_key):
                     sizes[shard_key] = _value_bytes(state) + _SHARD_BYTES
         return sizes
@@ -436,13 +438,13 @@ class Draft:
         def is_same_value(entry: Entry | None) -> bool:
             nonlocal expires_at
             expires_at = entry.expires_at if entry else 0
-            is_overwritten = store.written_at(key) > max(state.written_at, self._stamp)
+            is_overwritten = store.counters.written_at(key) > max(state.written_at, self._stamp)
             return not is_overwritten and (entry is not None or not needs_value)
 
         with suppress(ConditionFailed, NotAnInteger, OutOfRange):
             for replay in state.replays:
                 if isinstance(replay, _Increment):
-                    store.add(key, *replay, is_same_value, accepts=has_not_expired)
+                    store.counters.add(key, *replay, is_same_value, accepts=has_not_expired)
                 else:
                     store.change_attributes(key, replay, is_same_value)
                 needs_value = True

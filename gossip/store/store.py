@@ -1,7 +1,8 @@
 """The store: a lock-guarded map of entries with timestamps.
 
-`Store` decides whether a client's write is made, and makes it. It also wires the features to the table of entries. Each
-feature has a module of its own: expiry, TTL changes, LRU eviction, counters, key listing, merging and clock repair.
+`Store` reads keys as clients see them, decides whether a client's write is made, and makes it. It also creates the
+features, and attaches them to the table of entries (`features.py`). Each has an object of its own, such as `counters`,
+`cache` for eviction, `listing` for scans, and `maintenance` for sweeps.
 
 Invariants:
 
@@ -21,21 +22,19 @@ from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
-from gossip.store.counters.pn_counter import COUNTER, encode_shard, is_fold
+from gossip.store.counters.counters import Counters
 from gossip.store.entries.attributes import (
-    PERSISTENT,
     encode_attributes,
     expiry_of,
     flags_of,
     is_flushable,
     replace_expiry,
 )
-from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Entry, effective_expiry, last_use
+from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Condition, Entry, effective_expiry, last_use
 from gossip.store.entries.tombstone_rules import as_successor, encode_deleted
-from gossip.store.errors import ConditionFailed, IsCounter, NotAnInteger, OutOfRange, StoreDraining
+from gossip.store.errors import ConditionFailed, IsCounter, StoreDraining
 from gossip.store.extension import ExtensionSlot
 from gossip.store.features import ChangeListener, FeatureHooks
-from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.keys.listing import KeyListing
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.maintenance.passes import Maintenance
@@ -55,9 +54,6 @@ _PERMANENT_TOMBSTONE = encode_attributes(NEVER)
 """Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
 _DROPPED_TOMBSTONE = encode_attributes(expiry=1, flags=0)
 """Attributes of a cache entry that has expired long ago. Its tombstone is kept only until all nodes have it."""
-
-Condition = Callable[[Entry | None], bool]
-"""A predicate that decides whether a write is made. It gets the entry that readers see; None if there is no value."""
 
 
 class Store:
@@ -83,23 +79,21 @@ class Store:
         """The setting CACHE_PREFIXES, which replaces `eviction_policy` unless it is empty."""
         self._near_value_bytes = near_limit.WARN_FROM * table.limits.value_bytes
         """The size from which a value is near its limit. Comparing with it spares small writes a function call."""
-        self.draining = False
-        """Whether writes of clients are refused, because the node is draining before it stops."""
         self.changes = Changes(table.lock)
         self.tombstones = Tombstones(table.limits, seeded_keys)
-        self._counters = counters = CounterBuffer(table)
-        self.counter_keys = counters.shards.counter_keys
-        """The keys of all counters. Only `get` returns a counter's total, because its shards are stored apart."""
+        self._counter_buffer = counters = CounterBuffer(table)
+        self._counter_keys = counters.shards.counter_keys
         self._lru = LruIndex(table)
         self.census = CacheCensus(self._lru, cache_prefixes)
         self.extension = ExtensionSlot(table)
-        self.capacity = Capacity(table, self.tombstones, self._lru, self.counter_keys, self.extension)
+        self.capacity = Capacity(table, self.tombstones, self._lru, self._counter_keys, self.extension)
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters, self.changes)
         self.cache = LruEvictor(table, self._lru, self.census, self.capacity, self.expiry, counters.shards)
-        self._maintenance = Maintenance(table, counters, self.expiry, self.cache)
-        self.clock_repair = ClockRepair(table, counters, self.cache, self._maintenance)
+        self.counters = Counters(table, counters, self.expiry, self.capacity, self.cache)
+        self.maintenance = Maintenance(table, counters, self.expiry, self.cache, self.changes)
+        self.clock_repair = ClockRepair(table, counters, self.cache, self.maintenance)
         self._ttl_changer = TtlChanger(table, counters.shards)
-        self._listing = KeyListing(table, self.counter_keys)
+        self.listing = KeyListing(table, self._counter_keys)
         self._merger = Merger(table)
         self._hooks = FeatureHooks(
             table,
@@ -108,10 +102,10 @@ class Store:
             lru=self._lru,
             census=self.census if cache_prefixes else None,
             evictor=self.cache,
-            listing=self._listing,
+            listing=self.listing,
             changes=self.changes,
             extension=self.extension,
-            maintenance=self._maintenance,
+            maintenance=self.maintenance,
             clock_repair=self.clock_repair,
         )
         table.set_hooks(self._hooks)
@@ -127,16 +121,21 @@ class Store:
     @property
     def key_count(self) -> int:
         """Number of keys that have a value. An expired key counts until the background sweep removes it."""
-        return self._listing.total
+        return self.listing.total
 
     @property
     def total_bytes(self) -> int:
         """Bytes of the keys, values and attributes of all stored entries."""
         return self.table.total_bytes
 
+    @property
+    def draining(self) -> bool:
+        """Whether writes of clients are refused, because the node is about to stop."""
+        return self.table.is_draining
+
     def get(self, key: bytes) -> Entry | None:
         """Returns the entry that a client sees: the unexpired value, or a counter's total; None without a value."""
-        if key not in self.counter_keys:
+        if key not in self._counter_keys:
             return self._unexpired(self.table.read(key))
         while True:
             stored = self.get_stored(key)
@@ -150,7 +149,7 @@ class Store:
         An expired or flushed value is removed at once. Otherwise a peer's late renewal could revive it, and renewals
         are not logged.
         """
-        if key not in self.counter_keys and (entry := self.get(key)):
+        if key not in self._counter_keys and (entry := self.get(key)):
             return entry
         with self.lock:
             self.table.apply_passes([key])
@@ -174,7 +173,7 @@ class Store:
 
     def _visible(self, key: bytes, stored: Entry | None) -> Entry | None:
         """Returns the entry that a client sees for a key whose stored entry is `stored`; None if there is no value."""
-        return self._counters.shards.read(key, stored) if key in self.counter_keys else self._unexpired(stored)
+        return self._counter_buffer.shards.read(key, stored) if key in self._counter_keys else self._unexpired(stored)
 
     def _unexpired(self, stored: Entry | None) -> Entry | None:
         """Returns the stored entry if it has a value that has not expired; otherwise None."""
@@ -183,23 +182,12 @@ class Store:
         expiry = effective_expiry(stored)
         return stored if not expiry or self.clock.wall() < expiry else None
 
-    def is_counter(self, key: bytes) -> bool:
-        """Returns whether the key is a counter: it has shards, or its value comes from a fold."""
-        if key in self.counter_keys:
-            return True
-        entry = self.table.find(key)
-        return entry is not None and entry.value is not None and is_fold(entry)
-
-    def touch(self, key: bytes) -> None:
-        """Notes that a client has read the key's cache entry, which delays its LRU eviction. Takes no lock."""
-        self._lru.reads.add(key)
-
     def is_flushable(self, key: bytes) -> bool:
         """Returns whether the key's value is a cache entry or a Redis client's, so that a flush deletes it."""
         entry = self.table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True
-        return any(shard.persistent for shard in [*self._counters.shards.shards_of(key).values()])
+        return self.counters.has_flushable_shard(key)
 
     # Listing
 
@@ -210,32 +198,17 @@ class Store:
         """
         return self.table.items(subtree, first)
 
-    def keys_from(self, first: bytes, limit: int, exclusive: bool = False) -> list[bytes]:
-        """Returns up to `limit` sorted keys from `first` on, or after it if `exclusive`. Some may have no value."""
-        return self._listing.sorted.keys_from(first, limit, exclusive)
-
-    def request_key_index(self) -> bool:
-        """Returns whether the index is complete that makes `keys_from` fast. If not, has a thread build it."""
-        return self._listing.sorted.request_index() is not None
-
-    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
-        """Returns about `count` wanted keys from `cursor` on, unordered, and the next cursor; 0 at the end.
-
-        Some keys may have no value.
-        """
-        return self._listing.scan(cursor, count, wanted)
-
     def count_keys(self, database: bytes) -> tuple[int, list[bytes]]:
         """Returns the number of keys in the Redis database with this prefix, as `key_count` counts them.
 
         Also returns the internal and client keys, of any database, that await the sweep and so may have no value.
         """
-        self.flush_counters()  # a buffered increment may have changed a counter's expiry
+        self.counters.flush()  # a buffered increment may have changed a counter's expiry
         with self.lock:
             unswept = self.expiry.queue.until(self.clock.wall(), self.entries)
             if self.cache.is_flushing:
                 unswept += self._lru.by_use.until(self.cache.flushed_until, self.entries)
-            return self._listing.count(database), unswept
+            return self.listing.count(database), unswept
 
     # Writes of this node's clients
 
@@ -262,7 +235,7 @@ class Store:
             if condition and not condition(visible):
                 raise ConditionFailed
             # A write that would fit even as a new key needs no exact capacity check.
-            if self.draining or not table.fits(len(key) + len(value) + len(attributes), 1):
+            if self.table.is_draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
         if len(value) >= self._near_value_bytes:
@@ -305,52 +278,6 @@ class Store:
         table.after_change()
         return [*visible.values()].count(None)
 
-    def add(
-        self,
-        key: bytes,
-        amount: int,
-        attributes: bytes = b"",
-        condition: Condition | None = None,
-        tag: bytes = COUNTER,
-        accepts: Callable[[int], bool] | None = None,
-    ) -> int:
-        """Adds an amount to this node's shard of a counter, and returns the counter's new total.
-
-        The shard gets the attributes; without an expiry, it lasts as long as the counter. `tag` is the counter's type,
-        as one byte. `condition` gets the key's current entry, and must return True. Raises StoreFull, StoreDraining,
-        ConditionFailed, NotAnInteger if the key has a value that is not an integer, and OutOfRange if `accepts` returns
-        False for the new total.
-        """
-        table, shards = self.table, self._counters.shards
-        with self.lock:
-            if self.draining:
-                raise StoreDraining
-            table.apply_passes([key])
-            plain = table.find(key)
-            if condition and not condition(self._visible(key, plain)):
-                raise ConditionFailed
-            own_key = shards.own_key(tag, key)
-            persistent = attributes == PERSISTENT
-            expiry = expiry_of(attributes) if attributes and not persistent else None
-            planned = shards.plan_increment(key, own_key, amount, expiry=expiry, plain=plain, persistent=persistent)
-            if planned is None:
-                raise NotAnInteger
-            shard, total = planned
-            if accepts and not accepts(total):
-                raise OutOfRange
-            if not self._counters.update(key, own_key, shard):
-                entry = encode_shard(shard)
-                entry = entry._replace(attributes=self.expiry.inherit(own_key, table.find(own_key), entry.attributes))
-                self._check_writable({own_key: (entry.value, entry.attributes)})
-                if plain and plain.value is not None:
-                    # The shard may overtake its base, and a peer without the base would read only the shard.
-                    self.outbox.add(key)
-                table.set_and_replicate(own_key, entry)
-            if shard.is_cached:
-                self.touch(key)
-        table.after_change()
-        return total
-
     def set_expiry(self, key: bytes, expiry: UnixMicros, condition: Condition | None = None) -> Entry | None:
         """Sets when the key's value expires. Returns the new entry.
 
@@ -358,7 +285,7 @@ class Store:
         """
 
         def change(entry: Entry) -> bytes:
-            if self.is_counter(key):
+            if self.counters.is_counter(key):
                 raise IsCounter
             return replace_expiry(entry.attributes, expiry)
 
@@ -379,7 +306,7 @@ class Store:
             visible = self._check_condition([key], condition)[key]
             if visible is None:
                 return None
-            if self.draining:
+            if self.table.is_draining:
                 raise StoreDraining
             try:
                 entry = self._ttl_changer.plan(key, visible, change, now)
@@ -391,27 +318,9 @@ class Store:
                 # The caller gets the value back even if the expiry that it has just set has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
-                self.touch(key)
+                self.cache.touch(key)
         self.table.after_change()
         return visible
-
-    def count_request(self, key: bytes, quota: int, seconds: int, cost: int = 1) -> tuple[bool, int, int]:
-        """Counts a request against a limit of `quota` per `seconds`. Returns (is allowed, remaining, seconds to wait).
-
-        Hits are buffered in memory until gossip next reads the store, so a hot limit costs little more than a dict
-        lookup. Raises StoreFull or StoreDraining.
-        """
-        name = b"%d:%b" % (seconds, key)
-        with self.lock:
-            if self.draining:
-                raise StoreDraining
-            if name not in self._counters.rate_limits.by_name:
-                # A rate limit takes over twice the memory of a key. So accept a new one only while half of the store's
-                # entry limit is free: ask for room for that half, plus the one new entry.
-                _, entries = self.capacity.live_usage()
-                near_limit.note(Limit.RATE_LIMITS, entries - self._lru.count, self.limits.entries // 2)
-                self.capacity.check_growth(new_bytes=len(name), new_entries=1 + self.limits.entries // 2)
-            return self._counters.count_request(name, quota, seconds, cost)
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False) -> int:
         """Writes a tombstone for each key that has a value, and returns the number of tombstones.
@@ -421,7 +330,7 @@ class Store:
         """
         table = self.table
         with self.lock:
-            if self.draining:
+            if self.table.is_draining:
                 raise StoreDraining
             visible = self._check_condition(keys, condition)
             deleted = [key for key, entry in visible.items() if entry or unseen]
@@ -451,7 +360,7 @@ class Store:
                 table.write(key, value=None, attributes=attributes)
             self.cache.count_dropped_writes(len(batch))
 
-        if self.draining:
+        if self.table.is_draining:
             raise StoreDraining
         table.in_batches(keys, drop)
 
@@ -466,7 +375,7 @@ class Store:
         Reads miss the entries at once, but freeing their memory takes up to a few seconds.
         """
         with self.lock:
-            if self.draining:
+            if self.table.is_draining:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
@@ -492,7 +401,7 @@ class Store:
 
     def _check_writable(self, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Raises StoreDraining or StoreFull unless the items, given as key -> (value, attributes), can be written."""
-        if self.draining:
+        if self.table.is_draining:
             raise StoreDraining
         self.capacity.check(items)
 
@@ -502,37 +411,6 @@ class Store:
         """Returns a new timestamp, which is above that of every entry in the store."""
         with self.lock:
             return self.clock.issue()
-
-    def written_at(self, key: bytes) -> UnixMicros:
-        """Returns the timestamp of the key's last write or delete, not counting increments; 0 if there is none."""
-        stored = self.table.find(key)
-        if key not in self.counter_keys:
-            return stored.stamp if stored else 0
-        # A counter's shards may have arrived before their base.
-        base, _ = self._counters.shards.live_shards(key, stored, self.clock.wall())
-        return base.stamp
-
-    def own_shard_key(self, key: bytes) -> bytes:
-        """Returns the internal key of the shard to which this node adds the increments of `key`."""
-        return self._counters.shards.own_key(COUNTER, key)
-
-    def shard_owners(self, key: bytes) -> list[int]:
-        """Returns the node ID of each shard of the counter `key`; an empty list if the key has no shards."""
-        return self._counters.shards.owners_of(key)
-
-    @property
-    def shard_owners_seen(self) -> int:
-        """A number that grows when the first shard of any node arrives."""
-        return self._counters.shards.owners_seen
-
-    def expect_fold(self, stamp: UnixMicros) -> None:
-        """Notes that this node has consented to a fold with this timestamp."""
-        self._counters.expect_fold(stamp)
-
-    def plan_fold(self, key: bytes) -> tuple[bytes, bytes] | None:
-        """Returns the (value, attributes) that can replace the counter's shards; None if the key can't be folded."""
-        with self.lock:
-            return self._counters.shards.plan_fold(key, self.get_stored(key))
 
     def write_at(self, stamp: UnixMicros, origin: int, items: Mapping[bytes, tuple[bytes | None, bytes]]) -> None:
         """Writes items, given as key -> (value, attributes), with this timestamp and origin. The value None deletes.
@@ -559,7 +437,7 @@ class Store:
                     table.set(key, entry)
                     table.recent.append(key)
 
-        if self.draining:
+        if self.table.is_draining:
             raise StoreDraining
         table.in_batches(items, write)
 
@@ -585,25 +463,8 @@ class Store:
 
     def fingerprint(self) -> int:
         """Returns the Merkle tree's root hash, after a short sweep. Stores with equal hashes hold the same entries."""
-        self._maintenance.refresh()
+        self.maintenance.refresh()
         return self.table.merkle_tree.fingerprint(ROOT)
-
-    def refresh(self) -> None:
-        """Makes a short sweep, so that the Merkle tree can be compared with a peer's."""
-        self._maintenance.refresh()
-
-    def unswept_fingerprint(self) -> int:
-        """Returns the root hash of the entries as they are stored, expired ones included. Never takes long."""
-        self._maintenance.update_tree()
-        return self.table.merkle_tree.fingerprint(ROOT)
-
-    def flush_counters(self) -> None:
-        """Writes the entries of buffered counter increments and rate-limit hits, so that they can be replicated."""
-        self._counters.lock_and_flush()
-
-    def entry_keys(self, key: bytes) -> list[bytes]:
-        """Returns the keys of all entries that a write of this key may have changed: the key and its counter shards."""
-        return [key, *self._counters.shards.keys_of(key)]
 
     def recent_writes(self) -> list[bytes]:
         """Returns the keys last written on this node, the latest first. A key may be listed several times."""
@@ -622,33 +483,13 @@ class Store:
 
     # Maintenance
 
-    @property
-    def needs_sweep(self) -> bool:
-        """Whether expired or evicted entries await removal, in which case `fingerprint` and `items` sweep."""
-        return self._maintenance.needs_sweep
-
-    @property
-    def has_sweep_backlog(self) -> bool:
-        """Whether the sweeper has more to remove than `fingerprint` would, so that equal maps have unequal hashes."""
-        return self._maintenance.has_backlog
-
     def remove_expired(self) -> None:
         """Runs a sweep: expires values, drops tombstones that are no longer needed, and evicts what doesn't fit."""
-        self._maintenance.sweep()
+        self.maintenance.sweep()
         self.cache.make_room(seconds=0.9)  # the sweeper has other work each second
-
-    def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
-        """Drops entries stamped up to `time_limit` as if they had never arrived. Returns the number of dropped entries.
-
-        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
-        """
-        dropped = self._maintenance.drop_before(time_limit, own_time_limit)
-        if dropped:
-            self.changes.reset()
-        return dropped
 
     def start_draining(self) -> None:
         """Starts draining: refuses clients' writes from now on. All earlier writes are stored when this returns."""
         with self.lock:
-            self._counters.flush()
-            self.draining = True
+            self._counter_buffer.flush()
+            self.table.start_draining()

@@ -162,6 +162,8 @@ class Table:
         """Number of stored entries. It includes tombstones and internal entries, so it is not the number of keys."""
         self.total_bytes = 0
         """Bytes of the keys, values and attributes of all stored entries."""
+        self.is_draining = False
+        """Whether the node is about to stop, so that clients may no longer write."""
         self.outbox = Outbox(self.lock)
         """The keys that were written here and have not been sent to peers yet."""
         self.recent = RecentKeys()
@@ -346,6 +348,10 @@ class Table:
         entry = new_entry((self.clock.issue(), self.node_id, value, attributes))
         self.set_and_replicate(key, entry)
         return entry
+
+    def start_draining(self) -> None:
+        """Sets `is_draining`. Whoever writes for a client checks that flag under the lock."""
+        self.is_draining = True
 
     def apply_passes(self, keys: Iterable[bytes]) -> None:
         """Lets the running passes handle these keys now, as they are about to be written."""

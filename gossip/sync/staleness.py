@@ -168,7 +168,7 @@ class StalenessGuard:
         seconds = (now - self._rules.last_sync(self._history)) / MICROS
         self._bootstrap.restart()  # first, so that no client reads an empty map
         keys_before, self._own_until = store.key_count, self.own_until
-        store.drop_before(store.clock.latest, self._own_until)
+        store.maintenance.drop_before(store.clock.latest, self._own_until)
         self._history, self._copy_began, self._reset_by = History(founded=0, synced=now), now, self._sides(peer)[1]
         self.resets += 1
 

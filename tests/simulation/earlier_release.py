@@ -74,6 +74,7 @@ class NodeOf050:
         clock, table, store, anti_entropy, self._codec, first_sync, peers = _import_from(release, names)
         old_limits = table.StoreLimits(*limits[: len(table.StoreLimits._fields)])
         self.store: Any = store.Store(node_id, clock.Clock(wall, wall), old_limits)
+        self.store.counters = self.store  # has the methods of `Counters` itself
         done = first_sync.FirstSync(peers.PeerTable(list, (), rng))
         self._exchange = anti_entropy.AntiEntropy(self.store, done, "test", rng, now=lambda: wall() / clock.MICROS)
 

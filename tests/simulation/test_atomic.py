@@ -518,7 +518,7 @@ def test_plain_increments_beside_atomic_ones_all_count(seed):
     world = World(seed, skew_seconds=5)
     for _ in range(100):
         world.pick().submit([b"counter"], increment, "all")
-        world.later(world.rng.uniform(0, 0.01), partial(world.pick().store.add, b"counter", 1, PERSISTENT))
+        world.later(world.rng.uniform(0, 0.01), partial(world.pick().store.counters.add, b"counter", 1, PERSISTENT))
         world.run(0.02)
     world.heal()
     assert world.pick().store.get(b"counter").value == b"200"

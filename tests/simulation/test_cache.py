@@ -78,7 +78,7 @@ def test_overwritten_value_does_not_return_with_a_node_that_was_partitioned() ->
     node.store.write(b"key", b"new", FLAGS)
     for _ in range(58):
         readers.run(100)
-        cut_off.store.touch(b"key")
+        cut_off.store.cache.touch(b"key")
     assert node.store.get(b"key") is None
     assert contents(cut_off)[b"key"].value == b"old"
     world.network.heal()
@@ -187,9 +187,9 @@ def act_at_random(world: World, rng: random.Random) -> None:
     attributes = encode_attributes(rng.choice([0, 0, expiry]), flags=0)
     acts: dict[Callable[[], object], int] = {
         lambda: store.write(key, b"1" * rng.randint(1, 30), attributes): 45,
-        lambda: store.touch(key): 15,
+        lambda: store.cache.touch(key): 15,
         lambda: store.delete([key]): 10,
-        lambda: store.add(key, 1): 8,
+        lambda: store.counters.add(key, 1): 8,
         lambda: store.put(key, b"5"): 3,
         lambda: store.set_expiry(key, expiry): 3,
         lambda: store.change_attributes(key, lambda entry: replace_lease_flags(entry.attributes, rng.randrange(4))): 3,

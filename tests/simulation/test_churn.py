@@ -26,7 +26,7 @@ def expiring(store: Store, seconds: int) -> bytes:
 
 
 def incr_and_expire(store: Store, key: bytes) -> None:
-    store.add(key, 1, PERSISTENT)
+    store.counters.add(key, 1, PERSISTENT)
     store.change_attributes(key, lambda _: expiring(store, 1))
 
 

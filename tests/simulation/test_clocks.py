@@ -100,8 +100,8 @@ def corrected(request: pytest.FixtureRequest) -> World:
     on_the_machine = world.nodes[: request.param]
     first, second, _ = world.nodes
     first.store.put_all(dict.fromkeys([b"deleted", b"overwritten", b"later elsewhere"], (b"before", b"")))
-    first.store.add(b"visits", 5)
-    second.store.add(b"visits", 10)
+    first.store.counters.add(b"visits", 5)
+    second.store.counters.add(b"visits", 10)
     world.run(5)
     for node in on_the_machine:
         node.skew = 2 * HOUR
@@ -109,11 +109,11 @@ def corrected(request: pytest.FixtureRequest) -> World:
     first.store.put(b"overwritten", b"1")
     first.store.put(b"later elsewhere", b"1")
     first.store.delete([b"deleted"])
-    first.store.add(b"visits", 100)
+    first.store.counters.add(b"visits", 100)
     first.store.put(b"restarted", b"1000")
-    first.store.add(b"restarted", 1)
+    first.store.counters.add(b"restarted", 1)
     first.store.write(b"session", b"1", encode_attributes(first.wall() + 60 * MICROS))
-    assert first.store.count_request(b"limit", quota=1, seconds=10)[0]
+    assert first.store.counters.count_request(b"limit", quota=1, seconds=10)[0]
     world.run(1)
     second.put(b"later elsewhere", b"2")
     world.run(1)
@@ -148,8 +148,8 @@ def test_node_goes_on_when_its_clock_is_right_again(corrected: World) -> None:
     first, second, _ = corrected.nodes
     corrected.run(15)
     first.put(b"new", b"2")
-    first.store.add(b"visits", 1)
-    assert first.store.count_request(b"limit", quota=1, seconds=10)[0]
+    first.store.counters.add(b"visits", 1)
+    assert first.store.counters.count_request(b"limit", quota=1, seconds=10)[0]
     corrected.run(5)
     assert values(second) == CORRECTED | {b"session": b"1", b"new": b"2", b"visits": b"116"}
     assert corrected.in_sync()

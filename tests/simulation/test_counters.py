@@ -18,7 +18,7 @@ def test_all_increments_are_in_every_total(seed: int) -> None:
         for _ in range(10):
             node, key, amount = world.rng.choice(world.nodes), world.rng.choice(COUNTERS), world.rng.randint(-50, 100)
             before = node.store.get(key)
-            assert node.store.add(key, amount) == int(before.value or b"" if before else 0) + amount
+            assert node.store.counters.add(key, amount) == int(before.value or b"" if before else 0) + amount
             expected[key] += amount
         world.run(world.rng.uniform(0, 2))
     world.network.heal()
@@ -32,7 +32,7 @@ def test_restarted_node_keeps_the_increments_of_its_former_process() -> None:
     world = World(NODES, seed=1)
     for _ in range(5):
         for node in world.nodes:
-            node.store.add(b"hits", 1)
+            node.store.counters.add(b"hits", 1)
         world.rounds_until(world.in_sync, limit=10)
         world.nodes[3].start()
     world.rounds_until(world.in_sync, limit=10)

@@ -271,7 +271,8 @@ def churn(seed, earlier_node):
         return entries
 
     for node in nodes:
-        node.store.table.max_bytes = 7 * len(LARGE)
+        table = getattr(node.store, "table", None) or node.store._table  # private in the earlier release
+        table.max_bytes = 7 * len(LARGE)
         node.store.on_change(lambda key, _, new: new and new.value and key[0] and stored.add((key, new.value)))
         if voter := getattr(node.receiver._voter, "rebuild", None):
             node.receiver._voter.rebuild = partial(count, voter)

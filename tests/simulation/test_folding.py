@@ -23,7 +23,7 @@ def add_plainly(node, amount=1):
     """Increments as a client that doesn't wait for peers. Returns False if it would have to wait for a reservation."""
     if node.store.draining or node.reservations.is_reserved([KEY]):
         return False
-    node.store.add(KEY, amount, PERSISTENT)
+    node.store.counters.add(KEY, amount, PERSISTENT)
     return True
 
 
@@ -33,7 +33,7 @@ def totals(world):
 
 
 def shards(world):
-    return max(len(node.store.shard_owners(KEY)) for node in world.nodes.values())
+    return max(len(node.store.counters.shard_owners(KEY)) for node in world.nodes.values())
 
 
 def with_former_shards(seed, count):
@@ -152,7 +152,7 @@ def test_fold_waits_for_a_node_that_the_coordinator_does_not_know_yet(seed):
     new.listed = (informed.address, new.address)
     coordinator.folder._next_pass_at = 0
     world.run(5)
-    assert len(coordinator.store.shard_owners(KEY)) == 7
+    assert len(coordinator.store.counters.shard_owners(KEY)) == 7
 
 
 def test_commit_that_ends_with_its_coordinator_loses_nothing(seed):

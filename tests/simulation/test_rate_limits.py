@@ -22,14 +22,14 @@ def test_all_nodes_agree_on_what_is_left_of_a_limit(seed: int) -> None:
         world.network.split(*world.rng.choice([[], [numbers[:2]]]))
         for _ in range(10):
             cost = world.rng.randint(1, 5)
-            assert world.rng.choice(world.nodes).store.count_request(b"key", QUOTA, DAY, cost)[0]
+            assert world.rng.choice(world.nodes).store.counters.count_request(b"key", QUOTA, DAY, cost)[0]
             used += cost
         world.run(world.rng.uniform(0, 2))
     world.network.heal()
     world.rounds_until(world.in_sync, limit=40)
     world.nodes[0].start()
     world.rounds_until(world.in_sync, limit=40)
-    left = [node.store.count_request(b"key", QUOTA, DAY, cost=0)[1] for node in world.nodes]
+    left = [node.store.counters.count_request(b"key", QUOTA, DAY, cost=0)[1] for node in world.nodes]
     assert left == [QUOTA - used] * NODES
 
 
@@ -45,8 +45,8 @@ def test_wrong_clocks_neither_block_a_limit_nor_open_it(seed: int, ahead: int) -
             for node in world.nodes:
                 node.skew = -30
         for node in world.nodes if step == 120 else world.nodes[1:]:
-            allowed[step // 50] += node.store.count_request(b"key", quota=20, seconds=5)[0]
-            allowed[step // 50] += node.store.count_request(b"key", quota=20, seconds=5)[0]
+            allowed[step // 50] += node.store.counters.count_request(b"key", quota=20, seconds=5)[0]
+            allowed[step // 50] += node.store.counters.count_request(b"key", quota=20, seconds=5)[0]
         world.run(0.1)
     assert min(allowed.values()) >= 15
     assert max(allowed.values()) <= 40

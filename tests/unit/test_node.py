@@ -113,7 +113,7 @@ def test_requests_wait_while_a_stale_node_copies_the_map_again() -> None:
             assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
             store = node.storage.store
             for _ in range(3):
-                store.drop_before(store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
+                store.maintenance.drop_before(store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
                 node.sync.bootstrap.restart()
                 assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
 

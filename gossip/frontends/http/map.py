@@ -33,10 +33,9 @@ from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
-from gossip.store.entries.entry import REVISED_SEED_TIME, Entry, entry_size
+from gossip.store.entries.entry import REVISED_SEED_TIME, Condition, Entry, entry_size
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining
-from gossip.store.store import Condition
 
 SMALL_VALUE_BYTES = 1024
 """Values under this many bytes are copied into their `key=value` response line. Larger values are sent without a copy.

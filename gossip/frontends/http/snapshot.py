@@ -63,7 +63,7 @@ class Snapshot:
         yield self._encoder.encode(None, "reset", {})
         for name, is_prefix in self._filter.ranges():
             # Without the index, each slice would scan the whole map.
-            while is_prefix and not self._store.request_key_index():
+            while is_prefix and self._store.listing.sorted.request_index() is None:
                 self.awaits_index = True
                 yield b""
             self.awaits_index = False

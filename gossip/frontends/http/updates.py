@@ -21,9 +21,8 @@ from gossip.keyspace.policy import CACHED
 from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, HttpError, Response
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
-from gossip.store.entries.entry import Entry
+from gossip.store.entries.entry import Condition, Entry
 from gossip.store.errors import StoreDraining
-from gossip.store.store import Condition
 
 
 def add_to_counter(services: ApiServices, request: Request) -> Response:

@@ -25,6 +25,7 @@ from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
+from gossip.store.entries.entry import Condition
 from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
@@ -36,7 +37,7 @@ from gossip.store.errors import (
     WriteRefused,
     row_for,
 )
-from gossip.store.store import Condition, Store
+from gossip.store.store import Store
 from gossip.sync.push.acks import Acks
 
 T = TypeVar("T")

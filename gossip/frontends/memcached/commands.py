@@ -13,7 +13,7 @@ from gossip.frontends.memcached.arguments import Command, CommandError
 from gossip.frontends.memcached.items import EXISTS, NOT_FOUND, STORED, Found, Items, Reply, cas_id
 from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, NONE, OVERWRITE, READ, READ_WRITE, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
-from gossip.store.store import Condition
+from gossip.store.entries.entry import Condition
 
 _OK_REPLY, STORED_REPLY = (b"OK\r\n",), (STORED + b"\r\n",)
 _VERSION = f"VERSION {statistics.VERSION}\r\n".encode()

@@ -35,7 +35,7 @@ from gossip.net.blocking import require_worker
 from gossip.observability.metrics import LabelledCounter
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.entries.collection import DamagedCollection
-from gossip.store.entries.entry import MAX_TTL_SECONDS, Entry, last_use, version_of
+from gossip.store.entries.entry import MAX_TTL_SECONDS, Condition, Entry, last_use, version_of
 from gossip.store.entries.value_types import ANY_COLLECTION, STRING
 from gossip.store.errors import (
     ConditionFailed,
@@ -47,7 +47,6 @@ from gossip.store.errors import (
     WriteRefused,
     row_for,
 )
-from gossip.store.store import Condition
 
 MAX_RELATIVE_SECONDS = 30 * 24 * 3600
 """The greatest expiration time (exptime) that memcached reads as a TTL in seconds; a greater one is a Unix time."""

@@ -22,9 +22,8 @@ from gossip.frontends.memcached.items import (
 )
 from gossip.keyspace.effect import CHECKED, CONDITIONAL, IN_PLACE, INCREMENT, OVERWRITE, READ, Effect
 from gossip.keyspace.keyspace import is_absent, is_present
-from gossip.store.entries.entry import Entry
+from gossip.store.entries.entry import Condition, Entry
 from gossip.store.errors import WriteRefused
-from gossip.store.store import Condition
 
 _RETURNED = {b"mg": b"Okcfhlst", b"ms": b"Okc", b"md": b"Ok", b"ma": b"Okct"}
 """The flag letters that each meta command returns in its reply, if the client has sent them."""

@@ -129,6 +129,9 @@ class Entry(NamedTuple):
         return lease_flags_of(self.attributes)
 
 
+Condition = Callable[[Entry | None], bool]
+"""A predicate that decides whether a write is made. It gets the entry that readers see; None if there is no value."""
+
 new_entry: Callable[[tuple[int, int, bytes | None, bytes]], Entry] = partial(tuple.__new__, Entry)
 """Builds an entry from a tuple of its four fields, in half the time of `Entry(...)`. Meant for bulk decoding."""
 

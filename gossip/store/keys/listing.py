@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import INTERNAL, Entry
 from gossip.store.keys.databases import DATABASES, FIRST_PREFIX_BYTE, database_prefix, prefix_of_database
-from gossip.store.keys.key_filter import KeyFilter
+from gossip.store.keys.key_filter import ALL_KEYS, KeyFilter
 from gossip.store.keys.key_index import SortedKeys
 from gossip.store.merkle import LEAVES, keys_of_leaves, leaf_index
 from gossip.store.table import Table
@@ -63,7 +63,7 @@ class KeyListing:
 
     # Scanning
 
-    def scan(self, cursor: int, count: int, wanted: KeyFilter) -> tuple[list[bytes], int]:
+    def scan(self, cursor: int, count: int, wanted: KeyFilter = ALL_KEYS) -> tuple[list[bytes], int]:
         """Returns about `count` wanted keys from the leaf `cursor` on, unordered, and the next cursor; 0 at the end.
 
         A selective filter may give fewer keys, or none. A prefix may give more, up to about `MAX_SCAN_KEYS`.

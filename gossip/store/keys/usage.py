@@ -85,7 +85,7 @@ def measure_usage(store: Store, top: int = 20) -> Usage:
     total, groups, largest = KeyTotals(), dict[bytes, KeyTotals](), list[LargeKey]()
     cursor = 0
     while True:
-        keys, cursor = store.scan(cursor, _BATCH_KEYS)
+        keys, cursor = store.listing.scan(cursor, _BATCH_KEYS)
         for key, entry, size in _measure(store, keys):
             prefix, is_evictable = key_prefix(key), entry.is_evictable
             if prefix not in groups:
@@ -115,9 +115,9 @@ def _largest_groups(groups: dict[bytes, KeyTotals], count: int) -> list[KeyTotal
 
 def stored_bytes(store: Store, key: bytes, entry: Entry) -> int:
     """Returns the bytes that a key counts against the store's limit. `entry` is the key's entry as clients see it."""
-    if key not in store.counter_keys:
+    if key not in store.counters.keys:
         return entry_size(key, entry)
-    parts = store.get_all_stored(store.entry_keys(key))
+    parts = store.get_all_stored(store.counters.entry_keys(key))
     return sum(entry_size(part_key, part) for part_key, part in parts if part.value is not None)
 
 

@@ -14,9 +14,11 @@ import math
 import time
 
 from gossip.clock import UnixMicros
+from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import is_orphan
 from gossip.store.entries.entry import Entry, write_of
+from gossip.store.merkle import ROOT
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
 from gossip.store.table import LOCK_BATCH_SIZE, REST_SECONDS, Table
@@ -29,11 +31,14 @@ Entries that remain make the trees differ although clients see the same data, wh
 class Maintenance:
     """Removes a store's expired and evicted entries."""
 
-    def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
+    def __init__(
+        self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor, changes: Changes
+    ) -> None:
         self._table = table
         self._counters = counters
         self._expiry = expiry
         self._evictor = evictor
+        self._changes = changes
         self.has_backlog = False
         """Whether a sweep has found more to remove than a short one does, and no sweep has finished since."""
 
@@ -74,21 +79,26 @@ class Maintenance:
             table.clock.check(2 * table.limits.skew_micros)
         table.after_change()
 
-    def update_tree(self) -> None:
+    def _update_tree(self) -> None:
         """Updates the Merkle tree, after writing dirty shards."""
         self._counters.lock_and_flush()
         self._table.sync_merkle_tree()
 
+    def unswept_fingerprint(self) -> int:
+        """Returns the root hash of the entries as they are stored, expired ones included. Never takes long."""
+        self._update_tree()
+        return self._table.merkle_tree.fingerprint(ROOT)
+
     def refresh(self) -> None:
-        """Updates the Merkle tree, after a short sweep."""
+        """Makes a short sweep, and updates the Merkle tree, so that it can be compared with a peer's."""
         if self.needs_sweep:
             self.sweep(SHORT_SWEEP_BATCHES)
-        self.update_tree()
+        self._update_tree()
 
     def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
         """Drops the entries with a timestamp up to `time_limit`, without tombstones. Returns their number.
 
-        For entries that this node wrote, `own_time_limit` applies instead.
+        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
         """
         table, shards, dropped = self._table, self._counters.shards, 0
 
@@ -115,4 +125,6 @@ class Maintenance:
             shards.renew_own_id()
         table.in_batches(table.items(), drop)
         table.in_batches([*shards.counter_keys], drop_orphans)
+        if dropped:
+            self._changes.reset()
         return dropped

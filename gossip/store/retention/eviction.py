@@ -412,6 +412,10 @@ class LruEvictor:
 
     # Promoting
 
+    def touch(self, key: bytes) -> None:
+        """Notes that a client has read the key's cache entry, which delays its eviction. Takes no lock."""
+        self.reads.add(key)
+
     def was_read(self, key: bytes) -> bool:
         """Returns whether a client has read the key here since its entry's last use. Takes the store's lock."""
         with self._table.lock:

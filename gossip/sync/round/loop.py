@@ -100,7 +100,7 @@ class GossipLoop(Daemon):
 
     def _is_in_flux(self) -> bool:
         """Returns whether a sync would only find entries that are in flight, or that each node is about to remove."""
-        return self._in_bulk_load() or self._store.has_sweep_backlog
+        return self._in_bulk_load() or self._store.maintenance.has_backlog
 
     def _skip_round(self) -> None:
         self._skipped_rounds += 1

@@ -133,7 +133,7 @@ class PeerProtocol:
         self._merge_watermarks(message)
         merged, is_stale = self._merge(message)
         if message.opening:
-            self._store.refresh()
+            self._store.maintenance.refresh()
         started = self._store.clock.latest
         reply = self._answer(message, merged, is_stale)
         if sender.node_id != self._store.node_id and sender.fingerprint == reply.sender.fingerprint:
@@ -218,7 +218,7 @@ class PeerProtocol:
 
     def opening_message(self) -> Message:
         """Returns the first request of a comparison."""
-        self._store.refresh()
+        self._store.maintenance.refresh()
         writer = self._writer(self._store.limits.peer_value_bytes)
         if self._name:
             writer.message.sender = writer.message.sender._replace(name=self._name, version=__version__)
@@ -237,7 +237,7 @@ class PeerProtocol:
         ):
             sender = self._push_meta = self._node_meta()
         # Buffered counter increments become entries now, so that the push carries current values.
-        store.flush_counters()
+        store.counters.flush()
         writer = self._writer(store.limits.peer_value_bytes, sender)
         writer.add_keys(keys, is_push=True)
         return writer.message
@@ -264,7 +264,7 @@ class PeerProtocol:
             node_id=store.node_id,
             time=store.clock.wall(),
             latest_time=store.clock.latest,
-            fingerprint=store.unswept_fingerprint(),
+            fingerprint=store.maintenance.unswept_fingerprint(),
             max_value_bytes=store.limits.peer_value_bytes,
             leaving=store.draining,
             starting=starting,

@@ -131,7 +131,7 @@ class World:
         self.cut = set()
         self.run(seconds)
         for first, second in [*itertools.permutations(self.nodes.values(), 2)] * 2:
-            first.store.flush_counters()
+            first.store.counters.flush()
             second.store.merge(first.store.items())
 
     def transmit(self, source, destination, arrive):
@@ -215,7 +215,7 @@ class Node:
     def _gossip(self):
         """Sends the whole map to a random peer, which spreads even the writes of failed commands."""
         if addresses := self.peers.known():
-            self.store.flush_counters()
+            self.store.counters.flush()
             message = self.protocol.push_message(deque(key for key, _ in self.store.items()))
             message.encoded = codec.encode(message)
             self._send(self.world.rng.choice(addresses), message, lambda ack: None)

@@ -35,7 +35,7 @@ class Readers:
             self._world.run(1 / self._per_second)
             key, store = next(self._keys), self._world.rng.choice(self._nodes).store
             if store.get(key):
-                store.touch(key)
+                store.cache.touch(key)
                 self.hits += 1
             else:
                 store.write(key, b"", FLAGS)

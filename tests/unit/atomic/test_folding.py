@@ -42,7 +42,7 @@ def leave_shards(cluster, node_ids, keys=(b"n",), amount=10, attributes=PERSISTE
         former = make_store(node_id, wall=cluster.first.wall)
         former.merge(cluster.first.store.items())
         for key in keys:
-            former.add(key, amount, attributes)
+            former.counters.add(key, amount, attributes)
         for node in cluster.nodes:
             node.store.merge(former.items())
 
@@ -56,14 +56,14 @@ def fold(cluster):
 
 
 def shards(cluster, key=b"n"):
-    return [len(node.store.shard_owners(key)) for node in cluster.nodes]
+    return [len(node.store.counters.shard_owners(key)) for node in cluster.nodes]
 
 
 @pytest.mark.parametrize(("former", "left"), [(3, 4), (4, 0)])
 def test_counter_is_folded_from_four_shards_of_former_nodes(former, left):
     cluster = Cluster(3)
     leave_shards(cluster, range(11, 11 + former))
-    cluster.last.store.add(b"n", 1)  # not replicated yet
+    cluster.last.store.counters.add(b"n", 1)  # not replicated yet
     fold(cluster)
     exchange_between(cluster.last.store, cluster.first.store)
     assert shards(cluster)[::2] == [left, left]
@@ -90,7 +90,7 @@ def test_fold_leaves_one_entry_which_a_late_shard_does_not_change():
     cluster.last.store.merge(late)
     assert [(node.store.entries, node.store.get(b"n").value) for node in cluster.nodes] == [(1, b"40")] * 3
     assert len({node.store.fingerprint() for node in cluster.nodes}) == 1
-    assert cluster.last.store.add(b"n", 2) == 42
+    assert cluster.last.store.counters.add(b"n", 2) == 42
 
 
 def expire_later(store):
@@ -179,7 +179,7 @@ def test_tick_folds_a_limited_number_of_batches(monkeypatch):
     left = []
     for _ in range(2):
         fold(cluster)
-        left.append(len(cluster.last.store.counter_keys))
+        left.append(len(cluster.last.store.counters.keys))
     assert left == [3, 0]
 
 
@@ -273,7 +273,7 @@ def test_first_increment_after_a_fold_is_pushed_with_the_total():
     late.merge(store.items())
     fold(cluster)
     store.outbox.start(wake=lambda: None)
-    store.add(b"n", 1)
+    store.counters.add(b"n", 1)
     late.merge(store.get_all_stored(store.outbox.take()))
     assert late.get(b"n").value == b"41"
 
@@ -282,7 +282,7 @@ def test_first_increment_after_a_fold_is_pushed_with_the_total():
 def test_one_former_shard_is_enough_if_room_is_short(other_bytes, left):
     cluster = Cluster(2, StoreLimits(store_bytes=100_000))
     cluster.write(b"other", bytes(other_bytes))
-    cluster.last.store.add(b"n", 1)
+    cluster.last.store.counters.add(b"n", 1)
     leave_shards(cluster, [11])
     exchange_between(cluster.last.store, cluster.first.store)
     fold(cluster)
@@ -296,7 +296,7 @@ def test_pod_that_starts_alone_after_a_fold_keeps_its_increments(has_ttl):
     fold(cluster)
     cluster.advance(MICROS)
     lone = make_store(20, wall=cluster.first.wall)
-    lone.add(b"n", 10)
+    lone.counters.add(b"n", 10)
     if has_ttl:
         lone.change_attributes(b"n", lambda _: encode_attributes(LATER))
     late = [*lone.items()]
@@ -311,9 +311,9 @@ def test_pod_that_starts_alone_after_a_fold_keeps_its_increments(has_ttl):
 
 def test_increment_within_a_fold_is_not_added_again_although_the_clock_was_ahead_at_the_start():
     cluster = Cluster(2)
-    cluster.last.store._counters._unfolded_until = LATER
+    cluster.last.store._counter_buffer._unfolded_until = LATER
     leave_shards(cluster, range(11, 15), amount=1)
-    cluster.last.store.add(b"n", 10)
+    cluster.last.store.counters.add(b"n", 10)
     fold(cluster)
     assert cluster.values(b"n") == [b"14"] * 2
 
@@ -325,7 +325,7 @@ def test_folded_counter_stays_gone_if_its_ttl_has_ended_on_the_way_to_a_younger_
     cluster.advance(MICROS)
     younger = make_store(20, wall=cluster.first.wall)
     exchange_between(younger, cluster.first.store)
-    younger.add(b"n", 7)
+    younger.counters.add(b"n", 7)
     cluster.first.store.change_attributes(b"n", lambda _: encode_attributes(cluster.first.wall() + 1))
     revised = [*cluster.first.store.items()]
     cluster.advance(MICROS)

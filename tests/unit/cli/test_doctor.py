@@ -108,7 +108,7 @@ def test_map_that_counter_shards_nearly_fill_is_a_warning(counters: int, warning
     api, peer = Api(limits=StoreLimits(store_bytes=64_000)), make_store(2)
     for number in range(counters):
         for store in (api.store, peer):
-            store.add(b"likes:%d" % number, 1)
+            store.counters.add(b"likes:%d" % number, 1)
     exchange_between(peer, api.store)
     assert store_findings(api) == warnings * [
         "values that can't be evicted take 92% of the map: list your cache in CACHE_PREFIXES, give Redis keys TTLs, "
@@ -120,7 +120,7 @@ def test_full_cache_is_no_warning_even_if_it_holds_counters() -> None:
     api = Api(limits=StoreLimits(store_bytes=5_000))
     for number in range(100):
         api.store.write(b"n%d" % number, b"0", encode_attributes(flags=0))
-        api.store.add(b"n%d" % number, 1)
+        api.store.counters.add(b"n%d" % number, 1)
     assert api.store.cache.evictions > 0
     assert store_findings(api) == []
 

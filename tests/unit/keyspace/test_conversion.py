@@ -28,8 +28,8 @@ def test_only_redis_values_without_a_ttl_convert_and_convert_back(nodes: Nodes) 
     nodes.write(b"http", b"1")
     nodes.write(b"memcached", b"1", make_attributes(evictable=True))
     for node in nodes.nodes:
-        node.store.add(b"counter", 2, VOLATILE_LRU.without_ttl)
-        node.store.add(b"http counter", 2)
+        node.store.counters.add(b"counter", 2, VOLATILE_LRU.without_ttl)
+        node.store.counters.add(b"http counter", 2)
     keys = b"string", b"hash", b"counter", b"session", b"memcached", b"http", b"http counter"
     nodes.tick(2)
     assert [nodes.evictable(key) for key in keys] == [[True] * 3] * 5 + [[False] * 3] * 2

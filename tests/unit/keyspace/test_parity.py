@@ -65,7 +65,7 @@ def delete(cluster: Cluster, keys: list[bytes]) -> None:
 def share(cluster: Cluster, keys: list[bytes]) -> None:
     """Gives the peers the first node's entries of these keys."""
     store = cluster.first.store
-    store.flush_counters()
+    store.counters.flush()
     for node in cluster.nodes[1:]:
         node.store.merge(store.get_all_stored(entry_keys(store, keys)))
 
@@ -106,7 +106,7 @@ def add_numbers(cluster: Cluster) -> None:
     start_over(cluster)
     for key, value in (b"a", b"1"), (b"b", b"2"), (JOB_KEY, b"0"):
         cluster.write(key, value)
-    cluster.first.store.add(b"n", 1)
+    cluster.first.store.counters.add(b"n", 1)
     share(cluster, [b"n"])
 
 

@@ -5,8 +5,8 @@ from unittest import mock
 import pytest
 
 from gossip.clock import MICROS
+from gossip.store.keys.listing import KeyListing
 from gossip.store.retention import census
-from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.support.scripts import needs_lupa
 from tests.unit.frontends.http.api import Api
@@ -62,7 +62,7 @@ def test_scan_protects_many_sessions_and_makes_no_old_cache_key_evictable(monkey
 def test_start_with_nothing_to_convert_scans_nothing():
     old = written_under("protected", ["SETEX @ 60 1", "SETEX other/@ 60 1", "set @ 7 60 1\r\n1"])
     nodes = Nodes(**SETTING).copy(old)
-    with mock.patch.object(Store, "scan", return_value=([], 0)) as scan:
+    with mock.patch.object(KeyListing, "scan", return_value=([], 0)) as scan:
         nodes.tick(40)
     assert (scan.call_count, nodes.reserved) == (0, [])
 

@@ -131,7 +131,7 @@ def test_messages_are_no_keys_and_take_no_capacity_from_the_map() -> None:
     here.publish(b"v" * 5000)
     exchange_between(here.store, there.store)
     for store in (here.store, there.store):
-        assert (store.entries, store.total_bytes, store.keys_from(b"", 10)) == (0, 0, [])
+        assert (store.entries, store.total_bytes, store.listing.sorted.keys_from(b"", 10)) == (0, 0, [])
         store.put(b"k", b"v" * 159_999)
         assert (store.entries, store.total_bytes) == (1, 160_000)
         store.delete([b"k"])

@@ -147,9 +147,9 @@ def test_dropping_entries_resets_the_log() -> None:
     store, woken = recording_store()
     store.put(b"k", b"v")
     store.changes.take_watched_range(bool)
-    assert store.drop_before(NOON - 1, 0) == 0
+    assert store.maintenance.drop_before(NOON - 1, 0) == 0
     assert changes_of(store, 1) == []
-    assert store.drop_before(NOON, NOON) == 1
+    assert store.maintenance.drop_before(NOON, NOON) == 1
     assert changes_of(store, 1) is None
     assert changes_of(store, 2) == []
     assert woken == ["woken"]

@@ -115,16 +115,16 @@ def test_recent_writes_are_those_of_clients_of_this_node() -> None:
     store.merge([(b"of a peer", Entry(NOON, 2, b"v")), (b"session", Entry(NOON, 2, b"v", session))])
     store.put(b"a", b"1")
     store.set_expiry(b"session", NOON + 90 * MICROS)
-    store.add(b"hits", 1)
+    store.counters.add(b"hits", 1)
     store.delete([b"a"])
     assert store.recent_writes() == [b"a", shard_key_of(COUNTER, store.node_id, b"hits"), b"session", b"a"]
     for _ in range(100):  # a hot counter must not crowd other keys out of the recent writes
-        store.add(b"hits", 1)
-        store.flush_counters()
+        store.counters.add(b"hits", 1)
+        store.counters.flush()
     assert store.recent_writes()[0] == b"a"
     wall.now += 10 * MICROS
-    store.add(b"hits", 1)
-    store.flush_counters()
+    store.counters.add(b"hits", 1)
+    store.counters.flush()
     assert store.recent_writes()[0] == shard_key_of(COUNTER, store.node_id, b"hits")
 
 
@@ -340,7 +340,7 @@ def test_first_listing_does_not_wait_for_busy_writers(monkeypatch: pytest.Monkey
         store.put(b"%04d" % number, b"")
     lock = MagicMock(wraps=store.table.lock)
     monkeypatch.setattr(store.table, "lock", lock)
-    assert store.keys_from(b"1", 2) == [b"1000", b"1001"]
+    assert store.listing.sorted.keys_from(b"1", 2) == [b"1000", b"1001"]
     assert lock.__enter__.call_count <= 3
 
 
@@ -355,19 +355,19 @@ def test_keys_are_listed_before_and_after_they_are_sorted(monkeypatch: pytest.Mo
     monkeypatch.setattr(KeyIndex, "fill", fill_slowly)
     store = make_store()
     store.merge([(key, Entry(NOON, 2, b"1")) for key in (b"d", b"b", b"a")])
-    store.add(b"c", 1)
-    assert store.keys_from(b"", 10) == [b"a", b"b", b"c", b"d"]
-    store.drop_before(NOON, 0)
+    store.counters.add(b"c", 1)
+    assert store.listing.sorted.keys_from(b"", 10) == [b"a", b"b", b"c", b"d"]
+    store.maintenance.drop_before(NOON, 0)
     store.put(b"b", b"2")
     store.put(b"e", b"2")
-    assert store.keys_from(b"b", 2) == [b"b", b"c"]
-    assert store.keys_from(b"b", 2, exclusive=True) == [b"c", b"e"]
+    assert store.listing.sorted.keys_from(b"b", 2) == [b"b", b"c"]
+    assert store.listing.sorted.keys_from(b"b", 2, exclusive=True) == [b"c", b"e"]
     may_go_on.set()
     assert is_filled.wait(10)
     wait_until(lambda: "index" not in [thread.name for thread in threading.enumerate()])
-    assert store.keys_from(b"", 10) == [b"b", b"c", b"e"]
+    assert store.listing.sorted.keys_from(b"", 10) == [b"b", b"c", b"e"]
     store.put(b"d", b"3")
-    assert store.keys_from(b"b", 2, exclusive=True) == [b"c", b"d"]
+    assert store.listing.sorted.keys_from(b"b", 2, exclusive=True) == [b"c", b"d"]
 
 
 @pytest.mark.slow

@@ -159,7 +159,9 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.fingerprint() == parts[ROOT]
         for part in parts:
             if not is_leaf(part):
-                assert self.store.child_hashes(part) == tuple(parts.get(child, 0) for child in children(part))
+                assert self.store.table.merkle_tree.child_hashes(part) == tuple(
+                    parts.get(child, 0) for child in children(part)
+                )
 
 
 TestStore = StoreMachine.TestCase

@@ -11,8 +11,7 @@ from collections.abc import Mapping
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.encoding import etag
 from gossip.net.http.response import HttpError, Response, text_response
-from gossip.store.entries.entry import Entry
-from gossip.store.store import Condition
+from gossip.store.entries.entry import Condition, Entry
 
 _DATE_FORMATS = ("%a, %d %b %Y %H:%M:%S GMT", "%A, %d-%b-%y %H:%M:%S GMT", "%a %b %d %H:%M:%S %Y")
 """The standard HTTP date format, and two obsolete formats that servers must accept (RFC 9110, section 5.6.7)."""

@@ -76,7 +76,7 @@ class EventEncoder:
         The streaming thread calls this method before each pass over its clients. Returns the number of new changes of
         watched keys.
         """
-        self._store.flush_counters()
+        self._store.counters.flush()
         self._previous_until, self.until = self._changes.take_watched_range(self._index.includes)
         self.clear_cache()
         self._matches = {}
@@ -184,7 +184,7 @@ class EventEncoder:
         """Returns the entry that clients see for a key after a change. For a counter, the entry has the current
         total.
         """
-        if key == change.key and key not in self._store.counter_keys:
+        if key == change.key and key not in self._store.counters.keys:
             return change.entry
         return self._store.get(key) or change.entry._replace(value=None)
 

@@ -132,13 +132,13 @@ def test_client_that_sends_one_get_at_a_time_without_reading_is_slowed_down() ->
 def test_command_that_fails_after_its_write_runs_once(port: type, command: bytes, monkeypatch) -> None:
     with port() as node:
         node.store.put(b"n", b"0")
-        add = node.store.add
+        add = node.store.counters.add
 
         def add_and_fail(*arguments: object, **options: object) -> None:
             add(*arguments, **options)
             raise RuntimeError("a bug")
 
-        monkeypatch.setattr(node.store, "add", add_and_fail)
+        monkeypatch.setattr(node.store.counters, "add", add_and_fail)
         assert node.talk(command).endswith(b" the node failed to process the command; see its log\r\n")
         assert node.store.get(b"n").value == b"1"
 

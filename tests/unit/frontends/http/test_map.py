@@ -166,7 +166,7 @@ def test_counter_returns_its_total() -> None:
 
 
 def test_counter_returns_the_total_after_the_wait() -> None:
-    api = Api(confirmed=(1, True), on_confirm=lambda store: store.add(b"n", 2))
+    api = Api(confirmed=(1, True), on_confirm=lambda store: store.counters.add(b"n", 2))
     assert outcome(api.post("/map?k=n&add=5")) == (200, "5")
     assert outcome(api.post("/map?k=n&add=5&wait=1")) == (200, "12")
 

@@ -100,18 +100,18 @@ def test_counter_is_sent_with_its_total() -> None:
     wall = FakeWallClock()
     store, events = watched_store(wall)
     peer = make_store(8, wall=wall)
-    store.add(b"n", 5)
-    peer.add(b"n", 2)
+    store.counters.add(b"n", 5)
+    peer.counters.add(b"n", 2)
     store.merge(peer.items())
-    store.add(b"other", 1, encode_attributes(NOON + MICROS))
+    store.counters.add(b"other", 1, encode_attributes(NOON + MICROS))
     assert summary(events, 0) == ["n=7", "other=1"]
     assert summary(events, 0, WatchFilter(prefixes=(b"n",))) == ["n=7"]
-    store.add(b"n", -1)
+    store.counters.add(b"n", -1)
     assert summary(events, 3) == ["n=6"]
     store.put(b"n", b"plain")
     assert summary(events, 4) == ["n=plain"]
     latest = store.changes.latest
-    store.add(b"other", 1, encode_attributes(NOON + MICROS))
+    store.counters.add(b"other", 1, encode_attributes(NOON + MICROS))
     wall.now = NOON + 2 * MICROS
     store.remove_expired()
     store.delete([b"n"])
@@ -193,7 +193,7 @@ def test_large_event_is_encoded_once_for_all_filters() -> None:
 def test_counter_that_hides_a_large_value_is_sent_on_a_page_of_its_own() -> None:
     store, events = watched_store()
     peer = make_store(8)
-    peer.add(b"n", 1)
+    peer.counters.add(b"n", 1)
     store.put(b"n", b"v" * 200_000)
     store.put(b"a", b"v")
     store.merge(peer.items())
@@ -361,7 +361,7 @@ def test_change_wakes_only_the_watchers_that_it_concerns() -> None:
         return sorted(woken)
 
     assert woken_by(lambda: store.put(b"user:1", b"")) == ["all", "key", "prefix"]
-    assert woken_by(lambda: store.add(b"user:100", 1)) == ["all", "longer prefix", "prefix"]
+    assert woken_by(lambda: store.counters.add(b"user:100", 1)) == ["all", "longer prefix", "prefix"]
     assert woken_by(store.changes.reset) == sorted(filters)
     for name in ("all", "prefix"):
         events.unsubscribe(filters[name], wakes[name])

@@ -30,7 +30,7 @@ def _small_limits(monkeypatch):
 
 
 def indexed(api):
-    wait_until(api.store.request_key_index)
+    wait_until(api.store.listing.sorted.request_index)
     return api
 
 
@@ -179,7 +179,7 @@ def test_streams_that_exceed_the_limit_together_all_reach_synced(api, monkeypatc
 def test_values_start_again_when_the_node_drops_its_map(api):
     reader = Reader(api)
     reader.read(3)
-    api.store.drop_before(NOON + MICROS, NOON + MICROS)
+    api.store.maintenance.drop_before(NOON + MICROS, NOON + MICROS)
     assert reader.read() == "reset synced"
 
 
@@ -193,7 +193,7 @@ def test_large_value_ends_its_slice_and_other_streams_get_a_turn(api):
 
 def test_values_wait_for_the_index_of_keys(api, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(api.store, "request_key_index", lambda: False)
+        patch.setattr(api.store.listing.sorted, "request_index", lambda: None)
         reader = Reader(api, "prefix=b")
         assert reader.read() == "reset"
     assert reader.read() == "b=v synced"

@@ -248,7 +248,7 @@ def test_commands_may_arrive_in_several_packets(cache: Memcached, size: int) -> 
 
 def test_counter_that_is_below_zero_over_http_loses_nothing(cache: Memcached) -> None:
     cache.clear()
-    cache.store.add(b"n", -5)
+    cache.store.counters.add(b"n", -5)
     assert talk(cache, "incr n 2|decr n 1|get n|") == "0|0|VALUE n 0 2|-3|END|"
 
 

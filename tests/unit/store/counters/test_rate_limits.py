@@ -19,7 +19,7 @@ KEY = b"user/42"
 
 def allowed(store: Store, requests: int, quota: int = 5, seconds: int = 60) -> int:
     """Makes `requests` requests against a rate limit, and returns how many were allowed."""
-    return sum(store.count_request(KEY, quota, seconds)[0] for _ in range(requests))
+    return sum(store.counters.count_request(KEY, quota, seconds)[0] for _ in range(requests))
 
 
 def at(seconds: float) -> int:
@@ -28,7 +28,7 @@ def at(seconds: float) -> int:
 
 def test_quota_is_allowed_at_once() -> None:
     store = make_store(wall=FakeWallClock(START))
-    assert [store.count_request(KEY, 2, 60) for _ in range(4)] == [
+    assert [store.counters.count_request(KEY, 2, 60) for _ in range(4)] == [
         (True, 1, 90),
         (True, 0, 75),
         (False, 0, 75),
@@ -41,12 +41,12 @@ def test_request_is_allowed_when_the_stated_time_has_passed() -> None:
     store = make_store(wall=wall)
     assert allowed(store, 5) == 5
     for _ in range(20):
-        is_allowed, available, seconds = store.count_request(KEY, 5, 60, cost=2)
+        is_allowed, available, seconds = store.counters.count_request(KEY, 5, 60, cost=2)
         assert (is_allowed, available) == (False, 0)
         wall.now += (seconds - 1) * MICROS
-        assert not store.count_request(KEY, 5, 60, cost=2)[0]
+        assert not store.counters.count_request(KEY, 5, 60, cost=2)[0]
         wall.now += MICROS
-        assert store.count_request(KEY, 5, 60, cost=2)[0]
+        assert store.counters.count_request(KEY, 5, 60, cost=2)[0]
 
 
 @pytest.mark.parametrize("quota", [1, 2, 5, 100])
@@ -72,11 +72,15 @@ def test_idle_limit_is_allowed_its_whole_quota_again() -> None:
 
 def test_cost_counts_several_times_and_zero_only_looks() -> None:
     store = make_store(wall=FakeWallClock(START))
-    assert store.count_request(KEY, 5, 60, cost=0) == (True, 5, 60)
+    assert store.counters.count_request(KEY, 5, 60, cost=0) == (True, 5, 60)
     assert store.entries == 0
-    assert store.count_request(KEY, 5, 60, cost=4)[:2] == (True, 1)
-    assert store.count_request(KEY, 5, 60, cost=2)[:2] == (False, 1)
-    assert [store.count_request(KEY, 5, 60, cost)[:2] for cost in (0, 1, 0)] == [(True, 1), (True, 0), (False, 0)]
+    assert store.counters.count_request(KEY, 5, 60, cost=4)[:2] == (True, 1)
+    assert store.counters.count_request(KEY, 5, 60, cost=2)[:2] == (False, 1)
+    assert [store.counters.count_request(KEY, 5, 60, cost)[:2] for cost in (0, 1, 0)] == [
+        (True, 1),
+        (True, 0),
+        (False, 0),
+    ]
 
 
 def test_limits_of_a_key_with_different_windows_are_separate() -> None:
@@ -94,7 +98,7 @@ def test_requests_at_other_nodes_count() -> None:
         exchange_between(stores[here], stores[there])
     assert [allowed(store, 1) for store in stores] == [0, 0, 0]
     wall.now = at(90)
-    assert [store.count_request(KEY, 5, 60, cost=0)[1] for store in stores] == [2, 2, 2]
+    assert [store.counters.count_request(KEY, 5, 60, cost=0)[1] for store in stores] == [2, 2, 2]
     assert allowed(stores[0], 10) == 2
     exchange_between(stores[0], stores[1])
     assert allowed(stores[1], 10) == 0
@@ -105,7 +109,7 @@ def test_hits_of_the_last_window_arrive_late() -> None:
     assert allowed(here, 1) == 1
     assert allowed(there, 3) == 3
     exchange_between(here, there)
-    assert here.count_request(KEY, 5, 60, cost=0)[1] == 1
+    assert here.counters.count_request(KEY, 5, 60, cost=0)[1] == 1
 
 
 def test_node_with_a_slow_clock_counts_in_the_window_of_the_others() -> None:
@@ -135,14 +139,14 @@ def test_stated_time_is_true_when_the_clock_is_set_back(window: int, stated: int
     machine = Machine(START - START % (3600 * MICROS) + MICROS)
     store = machine.store
     assert allowed(store, 10, quota=5, seconds=window) == 5
-    assert store.count_request(KEY, 5, window) == (False, 0, stated)
+    assert store.counters.count_request(KEY, 5, window) == (False, 0, stated)
     machine.wall.now -= set_back * MICROS
     store.fingerprint()
-    assert store.count_request(KEY, 5, window) == (False, 0, stated)
+    assert store.counters.count_request(KEY, 5, window) == (False, 0, stated)
     machine.wait(stated - 1)
-    assert store.count_request(KEY, 5, window) == (False, 0, 1)
+    assert store.counters.count_request(KEY, 5, window) == (False, 0, 1)
     machine.wait(1)
-    assert store.count_request(KEY, 5, window)[0]
+    assert store.counters.count_request(KEY, 5, window)[0]
 
 
 def test_hits_of_a_node_whose_clock_is_ahead_count_for_no_longer_than_others() -> None:
@@ -150,7 +154,7 @@ def test_hits_of_a_node_whose_clock_is_ahead_count_for_no_longer_than_others() -
     assert allowed(ahead.store, 1, quota=5, seconds=5) == 1
     exchange_between(here.store, ahead.store)
     assert allowed(here.store, 10, quota=5, seconds=5) == 4
-    assert here.store.count_request(KEY, 5, 5) == (False, 0, 3)
+    assert here.store.counters.count_request(KEY, 5, 5) == (False, 0, 3)
     here.wait(3)
     assert allowed(here.store, 1, quota=5, seconds=5) == 1
     here.wait(9)
@@ -174,7 +178,7 @@ def test_stopping_node_writes_its_hits_and_counts_no_more() -> None:
     assert allowed(here, 5) == 5
     here.start_draining()
     with pytest.raises(StoreDraining):
-        here.count_request(KEY, 5, 60)
+        here.counters.count_request(KEY, 5, 60)
     there.merge([(key, entry) for key in here.recent_writes() if (entry := here.get_stored(key))])
     assert allowed(there, 1) == 0
 
@@ -186,16 +190,16 @@ def test_full_store_counts_known_limits_only() -> None:
     store.put(b"key", b"v" * (100 - store.total_bytes - 3))
     assert allowed(store, 5) == 4
     with pytest.raises(StoreFull):
-        store.count_request(b"other", 5, 60)
+        store.counters.count_request(b"other", 5, 60)
 
 
 def test_new_limits_leave_half_of_the_entries_to_the_map() -> None:
     store = make_store(limits=StoreLimits(store_bytes=64_000), wall=FakeWallClock(START))
     for number in range(500):
-        assert store.count_request(b"%d" % number, 5, 60)[0]
+        assert store.counters.count_request(b"%d" % number, 5, 60)[0]
         store.fingerprint()
     with pytest.raises(StoreFull):
-        store.count_request(b"one more", 5, 60)
+        store.counters.count_request(b"one more", 5, 60)
     for number in range(500):
         store.put(b"%d" % number, b"value")
 
@@ -205,13 +209,13 @@ def test_idle_limits_free_their_memory_after_two_windows() -> None:
     wall = FakeWallClock(at(59))
     here, there = make_store(1, wall=wall), make_store(2, wall=wall)
     for number in range(500):
-        here.count_request(b"%d" % number, 5, 60)
+        here.counters.count_request(b"%d" % number, 5, 60)
     exchange_between(here, there)
     wall.now = at(120)
     for store in (here, there):
         store.remove_expired()
         assert (store.entries, store.total_bytes) == (0, 0)
-        assert not store._counters.rate_limits.by_name
+        assert not store._counter_buffer.rate_limits.by_name
 
 
 @pytest.mark.slow
@@ -222,7 +226,7 @@ def test_new_limits_take_no_more_than_those_of_two_windows() -> None:
     most = 0
     for second in range(240):
         for number in range(28):
-            store.count_request(b"%d %d" % (second, number), 5, 60)
+            store.counters.count_request(b"%d %d" % (second, number), 5, 60)
         wall.now += MICROS
         store.remove_expired()
         most = max(most, store.entries)
@@ -233,11 +237,11 @@ def test_hits_are_hidden_from_listings_and_watchers() -> None:
     store = make_store(wall=FakeWallClock(START))
     store.changes.start(lambda: None)
     store.put(b"a", b"1")
-    assert store.keys_from(b"", 10) == [b"a"]
+    assert store.listing.sorted.keys_from(b"", 10) == [b"a"]
     allowed(store, 1)
     store.fingerprint()
     assert store.entries == 2
-    assert store.keys_from(b"", 10) == [b"a"]
+    assert store.listing.sorted.keys_from(b"", 10) == [b"a"]
     assert store.changes.latest == 1
 
 

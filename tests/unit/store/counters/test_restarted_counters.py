@@ -12,10 +12,10 @@ from tests.unit.store.retention.ttl_cluster import DEL, INCR, KEY, PERSIST, Stor
 
 def push(source: Store, *targets: Store) -> None:
     """Delivers the eviction watermark and the key's entries to the targets, without a sweep, as a push does."""
-    source.flush_counters()
+    source.counters.flush()
     for target in targets:
         target.cache.adopt_watermark(source.cache.watermark, 0, source.clock.latest)
-        target.merge(source.get_all_stored(source.entry_keys(KEY)))
+        target.merge(source.get_all_stored(source.counters.entry_keys(KEY)))
 
 
 @pytest.mark.parametrize("idle_seconds", [1, 2 * 86_400])

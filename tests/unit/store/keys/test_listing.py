@@ -23,10 +23,10 @@ from tests.support.nodes import wait_until
 
 def steps(store: Store, count: int, wanted: KeyFilter = ALL_KEYS) -> list[list[bytes]]:
     """Returns the keys of each step of a whole scan."""
-    keys, cursor = store.scan(0, count, wanted)
+    keys, cursor = store.listing.scan(0, count, wanted)
     found = [keys]
     while cursor:
-        keys, cursor = store.scan(cursor, count, wanted)
+        keys, cursor = store.listing.scan(cursor, count, wanted)
         found.append(keys)
     return found
 
@@ -46,7 +46,7 @@ def large_store(keys: list[bytes]) -> Store:
 
 
 def build_index(store: Store) -> None:
-    store.scan(0, 1, KeyFilter(b"any"))
+    store.listing.scan(0, 1, KeyFilter(b"any"))
     wait_until(lambda: "index" not in [thread.name for thread in threading.enumerate()], 60)
 
 
@@ -106,10 +106,10 @@ def test_scan_may_alternate_between_nodes_with_and_without_an_index(monkeypatch:
     keys = numbered(b"tag:", 1_000)
     indexed, plain = large_store(keys), large_store(keys)
     build_index(indexed)
-    monkeypatch.setattr(plain._listing.sorted, "_start", lambda: None)
+    monkeypatch.setattr(plain.listing.sorted, "_start", lambda: None)
     found, cursor = [], 0
     for store in [indexed, plain] * 1_000:
-        batch, cursor = store.scan(cursor, 10, KeyFilter(b"tag:"))
+        batch, cursor = store.listing.scan(cursor, 10, KeyFilter(b"tag:"))
         found += batch
         for changed in (indexed, plain):
             changed.delete(batch[::2])
@@ -126,7 +126,7 @@ def test_step_stays_small_while_the_scanned_keys_are_deleted() -> None:
     build_index(store)
     sizes, cursor = [], 0
     while cursor or not sizes:
-        keys, cursor = store.scan(cursor, 500, KeyFilter(b"tag:"))
+        keys, cursor = store.listing.scan(cursor, 500, KeyFilter(b"tag:"))
         sizes.append(store.delete(keys))
     assert sum(sizes) == 3_500
     assert max(sizes) < 510
@@ -140,8 +140,8 @@ def test_scan_returns_each_counter_once() -> None:
         here.put(key, b"1")
     exchange_between(here, peer)
     for key in keys:
-        here.add(key, 1)
-        peer.add(key, 1)
+        here.counters.add(key, 1)
+        peer.counters.add(key, 1)
     exchange_between(here, peer)
     assert scanned(here, 1) == scanned(peer, 10) == scanned(here, 1_000, KeyFilter(b"hits:")) == keys
 
@@ -162,7 +162,7 @@ def test_counts_and_listings_agree_with_reads(seed: int) -> None:
                 store.write(key, rng.choice([b"1", b"text"]), attributes)
             case 2 | 3 | 4:
                 with suppress(NotAnInteger):
-                    store.add(key, 1, encode_attributes(expiry))
+                    store.counters.add(key, 1, encode_attributes(expiry))
             case 5:
                 store.delete([key])
             case 6:

@@ -43,8 +43,8 @@ def test_usage_counts_live_values_and_each_counter_once() -> None:
     store.write(b"cache:expired", bytes(5000), encode_attributes(NOON + MICROS))
     store.put(b"cache:deleted", bytes(5000))
     store.delete([b"cache:deleted"])
-    store.add(b"hits:a", 1)
-    peer.add(b"hits:a", 1)
+    store.counters.add(b"hits:a", 1)
+    peer.counters.add(b"hits:a", 1)
     exchange_between(store, peer)
     wall.now += MICROS
     usage = measure_usage(store, top=2)

@@ -63,7 +63,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
     for number in range(1_000):
         if number % 2:
             store.put(b"%d" % number, b"10")
-        store.add(b"%d" % number, 1)
+        store.counters.add(b"%d" % number, 1)
     wall.now -= HOUR
     for clock in (wall, monotonic):
         clock.now += 10 * MICROS
@@ -71,7 +71,7 @@ def test_clients_add_to_counters_while_a_clock_is_corrected(monkeypatch: pytest.
 
     def add() -> None:
         for number in (len(added), 999 - len(added)):
-            assert store.add(b"%d" % number, 1) == (12 if number % 2 else 2)
+            assert store.counters.add(b"%d" % number, 1) == (12 if number % 2 else 2)
         added.append(number)
 
     between_batches(monkeypatch, add)
@@ -123,5 +123,5 @@ def test_stale_node_drops_what_is_renewed_meanwhile() -> None:
     renewals = [Entry(NOON, 2, b"v", encode_attributes(NOON + HOUR + number)) for number in range(100)]
     store.merge([(b"stale", renewals.pop(0))])
     BusyLock(store, lambda: store.merge([(b"stale", renewals.pop(0))] if store.get(b"stale") else []))
-    assert store.drop_before(NOON, 0) == 1
+    assert store.maintenance.drop_before(NOON, 0) == 1
     assert store.get(b"stale") is None

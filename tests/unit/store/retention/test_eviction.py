@@ -73,7 +73,7 @@ def test_entry_in_use_is_evicted_later() -> None:
     store = make_full_store(wall=wall)
     before = store.get(b"A")
     wall.now += 10 * MICROS
-    store.touch(b"A")
+    store.cache.touch(b"A")
     store.cache.promote_read_entries()
     after = store.get(b"A")
     assert before
@@ -90,7 +90,7 @@ def test_use_of_a_young_entry_counts_once_it_is_old() -> None:
         wall.now += MICROS
         store.write(b"%d" % number, b"", FLAGS)
         if number == 1_300:
-            store.touch(b"1000")
+            store.cache.touch(b"1000")
         store.cache.promote_read_entries()
     assert store.get(b"1000") is not None
     assert store.get(b"1001") is None
@@ -164,10 +164,10 @@ def test_keys_written_again_are_evicted_later() -> None:
 def test_evicted_key_looks_absent_everywhere() -> None:
     store = make_full_store()
     store.changes.start(lambda: None)
-    assert store.keys_from(b"", 2) == [b"A", b"B"]
+    assert store.listing.sorted.keys_from(b"", 2) == [b"A", b"B"]
     store.write(b"a", b"v", FLAGS)
     assert store.get(b"A") is None
-    assert store.keys_from(b"", 2) == [b"B", b"C"]
+    assert store.listing.sorted.keys_from(b"", 2) == [b"B", b"C"]
     changes = store.changes.since(0, store.changes.latest, 9)
     assert changes
     assert [(change.key, change.entry.value) for change in changes] == [(b"a", b"v"), (b"A", None)]
@@ -240,10 +240,10 @@ def test_flush_of_many_entries_counts_at_once_and_frees_memory_later() -> None:
 def test_writes_find_no_flushed_entry() -> None:
     store = with_cached(3_000, FakeWallClock())
     store.write(b"5", b"5", FLAGS)
-    store.add(b"5", 1)
+    store.counters.add(b"5", 1)
     store.flush_cache()
     assert store.get(b"5") is None
-    assert store.add(b"5", 1) == 1
+    assert store.counters.add(b"5", 1) == 1
     assert store.delete([b"6"]) == 0
     assert store.change_attributes(b"7", lambda entry: entry.attributes) is None
     assert store.write(b"8", b"new", FLAGS)[1] is True
@@ -321,7 +321,7 @@ def test_late_entry_that_others_have_evicted_is_ignored() -> None:
 def test_counter_keeps_flags_and_expiry_of_its_plain_value() -> None:
     store = make_store(1)
     store.write(b"visits", b"5", encode_attributes(EXPIRY, flags=7))
-    assert store.add(b"visits", 2) == 7
+    assert store.counters.add(b"visits", 2) == 7
     entry = store.get(b"visits")
     assert entry
     assert (entry.value, flags_of(entry.attributes), expiry_of(entry.attributes)) == (b"7", 7, EXPIRY)
@@ -331,10 +331,10 @@ def test_increment_to_a_cache_entry_cannot_outlive_it() -> None:
     wall = FakeWallClock()
     store = make_store(1, wall=wall)
     store.write(b"visits", b"5", encode_attributes(NOON + 10 * MICROS, flags=7))
-    assert store.add(b"visits", 1, encode_attributes(NOON + 60 * MICROS)) == 6
+    assert store.counters.add(b"visits", 1, encode_attributes(NOON + 60 * MICROS)) == 6
     wall.now += 10 * MICROS
     assert store.get(b"visits") is None
-    assert store.add(b"visits", 1) == 1  # the increment starts a new counter, which is not a cache entry
+    assert store.counters.add(b"visits", 1) == 1  # the increment starts a new counter, which is not a cache entry
     store.flush_cache()
     assert names(store).endswith("visits")
 
@@ -344,10 +344,10 @@ def test_counter_is_evicted_with_what_was_added_to_it() -> None:
     here, there = make_store(1, wall=wall), make_store(2, wall=wall)
     here.write(b"visits", b"5", FLAGS)
     exchange_between(here, there)
-    assert (here.add(b"visits", 1), there.add(b"visits", 1)) == (6, 6)
+    assert (here.counters.add(b"visits", 1), there.counters.add(b"visits", 1)) == (6, 6)
     exchange_between(here, there)
     here.flush_cache()
-    there.add(b"visits", 1)
+    there.counters.add(b"visits", 1)
     exchange_between(here, there)
     assert here.get(b"visits") is there.get(b"visits") is None
     wall.now += 31 * MICROS
@@ -420,7 +420,7 @@ def test_eviction_watermark_that_no_node_can_have_evicts_no_later_entry() -> Non
 def test_counter_counts_at_a_peer_in_whatever_order_its_entries_arrive(is_reversed: bool) -> None:
     store, peer = make_store(1), make_store(2)
     store.write(b"hits", b"5", FLAGS)
-    store.add(b"hits", 1)
+    store.counters.add(b"hits", 1)
     assert peer.merge(sorted(store.items(), reverse=is_reversed)).applied == 2
     assert [entry.value for entry in (peer.get(b"hits"),) if entry] == [b"6"]
 
@@ -430,4 +430,4 @@ def test_store_keeps_its_limit_when_promotions_make_entries_longer() -> None:
     for number in range(200):
         store.write(b"%03d" % number, b"v", FLAGS)
         assert store.total_bytes <= 500
-        store.touch(b"%03d" % (number - 4))
+        store.cache.touch(b"%03d" % (number - 4))

@@ -59,7 +59,7 @@ def test_entry_is_evicted_in_the_order_of_its_last_read() -> None:
     store = make_store(1, SMALL)
     write(store, b"read", 1)
     before = write(store, b"before", 300)
-    store.touch(b"read 0")
+    store.cache.touch(b"read 0")
     after = write(store, b"after", 950)
     assert missing(store, [b"read 0", *after]) == []
     assert len(missing(store, before)) == 260
@@ -74,7 +74,7 @@ def test_key_that_is_read_between_writes_survives_without_the_background_thread(
     for turn in range(100):
         write(store, b"%d" % turn, 50)
         assert store.get(b"hot 0")
-        store.touch(b"hot 0")
+        store.cache.touch(b"hot 0")
     assert store.cache.evictions > 4_000
 
 
@@ -99,7 +99,7 @@ def test_node_that_writes_keeps_a_key_that_only_its_peer_reads() -> None:
         write(writer, b"%d" % turn, 100)
         assert writer.get(b"hot 0")
         exchange_between(writer, reader)
-        reader.touch(b"hot 0")
+        reader.cache.touch(b"hot 0")
 
 
 @pytest.mark.slow
@@ -110,7 +110,7 @@ def test_key_in_use_returns_to_a_peer_that_has_evicted_it(writes: int) -> None:
     write(writer, b"key", 2)
     exchange_between(writer, reader)
     write(writer, b"flood", writes)
-    reader.touch(b"key 0")
+    reader.cache.touch(b"key 0")
     assert exchange_between(writer, reader).in_sync
     for store in (reader, writer):
         assert missing(store, [b"key 0", b"key 1"]) == [b"key 1"]
@@ -205,6 +205,6 @@ def test_read_just_before_the_eviction_counts() -> None:
     for number in range(20):
         oldest = next(key for key in unread if store.get(key))
         unread.remove(oldest)
-        store.touch(oldest)
+        store.cache.touch(oldest)
         store.write(b"new%03d" % number, bytes(1000), encode_attributes(flags=0))
         assert store.get(oldest) is not None

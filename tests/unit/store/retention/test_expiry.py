@@ -55,11 +55,11 @@ def test_tombstone_count() -> None:
     store = make_store(wall=wall, limits=SHORT)
     store.put(b"deleted", b"v")
     store.write(b"expires", b"v", expiring(5))
-    store.add(b"counter", 1, expiring(5))
+    store.counters.add(b"counter", 1, expiring(5))
     store.merge([(b"from a peer", Entry(NOON, 9, None)), (b"forgotten", Entry(NOON - 1, 9, None))])
     store.delete([b"deleted"])
     assert (store.entries, store.tombstones.count) == (5, 3)
-    assert store.drop_before(NOON - 1, NOON - 1) == 1
+    assert store.maintenance.drop_before(NOON - 1, NOON - 1) == 1
     store.put(b"deleted", b"again")
     assert (store.entries, store.tombstones.count) == (4, 1)
     wall.now = at(5)
@@ -207,7 +207,7 @@ def test_expiring_value_in_place_of_a_counter_leaves_a_tombstone() -> None:
     """A tombstone is needed, because a partitioned node may still increment the counter."""
     wall = FakeWallClock()
     store = make_store(wall=wall)
-    store.add(b"k", 1)
+    store.counters.add(b"k", 1)
     store.write(b"k", b"5", expiring(40))
     wall.now = at(40)
     store.remove_expired()
@@ -217,8 +217,8 @@ def test_expiring_value_in_place_of_a_counter_leaves_a_tombstone() -> None:
 def test_expiring_count_in_place_of_a_lasting_one_leaves_a_tombstone() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall)
-    store.add(b"k", 1)
-    store.add(b"k", 1, expiring(40))
+    store.counters.add(b"k", 1)
+    store.counters.add(b"k", 1, expiring(40))
     wall.now = at(40)
     store.remove_expired()
     assert list(items_of(store).values()) == [None]
@@ -389,7 +389,7 @@ def test_draining_store_refuses_deletes_and_batches() -> None:
 def test_dropped_entries_leave_no_trace() -> None:
     store = make_store()
     store.merge([(b"%d" % number, Entry(NOON + number, 2, b"v")) for number in range(100)])
-    assert store.drop_before(NOON + 89, 0) == 90
+    assert store.maintenance.drop_before(NOON + 89, 0) == 90
     assert items_of(store) == {b"%d" % number: b"v" for number in range(90, 100)}
     other = Store(3, store.clock)
     other.merge(store.items())
@@ -402,7 +402,7 @@ def test_own_entries_are_dropped_up_to_their_own_limit() -> None:
     store.put(b"old", b"")
     store.put(b"new", b"")
     store.merge([(b"other", Entry(NOON, 2, b""))])
-    assert store.drop_before(NOON + 5, NOON) == 2
+    assert store.maintenance.drop_before(NOON + 5, NOON) == 2
     assert items_of(store) == {b"new": b""}
 
 

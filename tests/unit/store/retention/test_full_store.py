@@ -17,7 +17,7 @@ IN_A_MINUTE = FakeWallClock()() + 60 * MICROS
 def full_store() -> Store:
     store = make_store(1, StoreLimits(store_bytes=1000))
     store.put(b"k", b"12345")
-    store.add(b"counter", 1)
+    store.counters.add(b"counter", 1)
     store.put(b"filler", bytes(1000 - len(b"filler") - store.total_bytes))
     return store
 
@@ -58,7 +58,7 @@ def test_overfull_peer_refuses_a_shorter_value_with_huge_attributes() -> None:
 def test_counter_that_is_evicted_as_its_promotion_arrives_leaves_no_shard() -> None:
     wall = FakeWallClock()
     store, peer = make_store(1, wall=wall), make_store(2, wall=wall)
-    store.add(b"hits", 1, VOLATILE_LRU.without_ttl)
+    store.counters.add(b"hits", 1, VOLATILE_LRU.without_ttl)
     store.change_attributes(b"hits", ALLKEYS_LRU.converted)
     anchor = store.get_stored(b"hits")
     promoted = anchor._replace(attributes=replace_last_use(anchor.attributes, wall.now + 1000))

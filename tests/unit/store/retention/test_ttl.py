@@ -210,7 +210,7 @@ def test_renewal_at_each_increment_does_not_send_the_shards_of_other_nodes() -> 
 def test_ttl_change_gives_shards_with_their_own_ttl_one_ttl() -> None:
     stores = Stores()
     for store, expiry in zip(stores.all, (1, 10, 20), strict=True):
-        store.add(KEY, expiry, encode_attributes(at(expiry)))
+        store.counters.add(KEY, expiry, encode_attributes(at(expiry)))
     stores.converge()
     stores.move_to(1, sweep=False)
     stores.a.change_attributes(KEY, lambda entry: replace_expiry(entry.attributes, at(20)))
@@ -230,22 +230,22 @@ def test_expiry_in_the_past_ends_a_counter() -> None:
 
 def test_entry_keys_include_the_shards_of_all_nodes() -> None:
     here, there = make_store(1), make_store(2)
-    there.add(KEY, 1)
+    there.counters.add(KEY, 1)
     here.merge(there.items())
-    here.add(KEY, 1)
-    assert sorted(here.entry_keys(KEY)) == [b"\0+0000000000000001:k", b"\0+0000000000000002:k", b"k"]
-    assert there.entry_keys(KEY) == [b"k", b"\0+0000000000000002:k"]
+    here.counters.add(KEY, 1)
+    assert sorted(here.counters.entry_keys(KEY)) == [b"\0+0000000000000001:k", b"\0+0000000000000002:k", b"k"]
+    assert there.counters.entry_keys(KEY) == [b"k", b"\0+0000000000000002:k"]
 
 
 def test_total_that_is_not_accepted_changes_nothing() -> None:
     store = make_store()
     with pytest.raises(OutOfRange):
-        store.add(KEY, 11, PERSISTENT, accepts=lambda total: total <= 10)
+        store.counters.add(KEY, 11, PERSISTENT, accepts=lambda total: total <= 10)
     assert store.entries == 0
-    assert store.add(KEY, 10, PERSISTENT, accepts=lambda total: total <= 10) == 10
+    assert store.counters.add(KEY, 10, PERSISTENT, accepts=lambda total: total <= 10) == 10
     before = store.get(KEY)
     with pytest.raises(OutOfRange):
-        store.add(KEY, 1, PERSISTENT, accepts=lambda total: total <= 10)
+        store.counters.add(KEY, 1, PERSISTENT, accepts=lambda total: total <= 10)
     assert store.get(KEY) == before
 
 
@@ -280,7 +280,7 @@ def test_stale_node_keeps_its_own_write_whose_ttl_it_changed() -> None:
     stores = Stores()
     stores.move_to(1)
     run(stores.a, ("SET", 7), ("EXPIRE", 900))
-    stores.a.drop_before(stores.a.clock.latest, at(0))
+    stores.a.maintenance.drop_before(stores.a.clock.latest, at(0))
     assert state(stores.a) == (b"7", 900)
 
 
@@ -288,5 +288,5 @@ def test_stale_node_keeps_no_shard_of_a_counter_that_it_drops() -> None:
     stores = Stores()
     stores.move_to(1)
     run(stores.a, INCR, ("EXPIRE", 900))
-    stores.a.drop_before(stores.a.clock.latest, at(0))
+    stores.a.maintenance.drop_before(stores.a.clock.latest, at(0))
     stores.converge()

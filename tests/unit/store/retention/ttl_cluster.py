@@ -47,7 +47,7 @@ def run(store: Store, *commands: Command) -> None:
             store.delete([KEY])
         elif name == "INCRBY":
             with suppress(NotAnInteger):
-                store.add(KEY, number, PERSISTENT)
+                store.counters.add(KEY, number, PERSISTENT)
         else:
             expire_at(store, at(number) if name == "EXPIRE" else 0)
 

@@ -2,6 +2,7 @@
 
 import random
 from collections import deque
+from unittest.mock import Mock
 from zlib import crc32
 
 import pytest
@@ -11,7 +12,6 @@ from gossip.parsing.address import Address
 from gossip.store.counters.pn_counter import COUNTER, shard_key_of
 from gossip.store.entries.entry import Entry
 from gossip.store.merkle import ROOT, fingerprint
-from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.peers.membership import Membership
 from gossip.sync.wire import codec
@@ -256,24 +256,15 @@ def test_refused_entries_are_not_sent_again_and_again(busy: bool) -> None:
     assert result.requests <= 24
 
 
-class CountingStore(Store):
-    """A store that counts the walks over its items."""
-
-    reads = 0
-
-    def items(self, subtree: int = 0, first: int = 0):
-        self.reads += subtree == ROOT
-        return super().items(subtree, first)
-
-
 def test_repeated_key_digests_of_one_subtree_are_answered_once() -> None:
     """A small message may have 100,000 empty key digests. Each would read the whole store."""
-    store = CountingStore(1)
+    store = make_store(1)
+    store.table.items = walk = Mock(wraps=store.table.items)
     store.put(b"k", b"value")
     hostile = make_protocol(make_store(2, StoreLimits(peer_value_bytes=0))).opening_message()
     hostile.key_digests *= 1000
     make_protocol(store).answer(codec.decode(codec.encode(hostile)))
-    assert store.reads < 10
+    assert 0 < walk.call_count < 10
 
 
 def test_leaving_node_sends_its_latest_writes_first() -> None:
@@ -348,7 +339,7 @@ def test_each_push_has_the_latest_additions_to_a_counter() -> None:
     store = make_store(1)
     node, key = make_protocol(store), shard_key_of(COUNTER, store.node_id, b"hits")
     for total in (b"1", b"2", b"3"):
-        store.add(b"hits", 1)
+        store.counters.add(b"hits", 1)
         ((_, entry),) = node.push_message(deque([key])).entries
         assert (entry.value or b"").split()[0] == total
 
@@ -356,10 +347,10 @@ def test_each_push_has_the_latest_additions_to_a_counter() -> None:
 @pytest.mark.parametrize("value", [b"100", None], ids=["write", "delete"])
 def test_counter_keeps_its_total_until_the_write_that_restarts_it_arrives(value: bytes | None) -> None:
     here, there = make_store(1), make_store(2)
-    here.add(b"hits", 1)
-    there.add(b"hits", 2)
+    here.counters.add(b"hits", 1)
+    there.counters.add(b"hits", 2)
     exchange_between(here, there)
-    queued = deque([here.own_shard_key(b"hits")])
+    queued = deque([here.counters.own_shard_key(b"hits")])
     restart = [(b"hits", Entry(NOON + MICROS, 3, value))]
 
     here.merge(restart)
@@ -374,6 +365,6 @@ def test_push_of_an_increment_brings_the_value_to_which_it_adds() -> None:
     here, there = make_store(1), make_store(2)
     here.outbox.start(wake=lambda: None)
     here.merge([(b"hits", Entry(NOON, 3, b"100"))])
-    here.add(b"hits", 1)
+    here.counters.add(b"hits", 1)
     there.merge(make_protocol(here).push_message(deque(here.outbox.take())).entries)
     assert there.get(b"hits").value == b"101"

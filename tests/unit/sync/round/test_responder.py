@@ -123,7 +123,7 @@ def test_brief_answer_leaves_out_large_entries(node: Node) -> None:
     """The node's entry is newer, and learns that the older value lives on. So the peer needs it, too."""
     older = push((b"k", Entry(NOON, 2, b"old")))
     for size, sent in ((1_000, [b"k"]), (100_000, [])):
-        node.store.drop_before(2 * NOON, 2 * NOON)
+        node.store.maintenance.drop_before(2 * NOON, 2 * NOON)
         node.store.merge([(b"k", Entry(NOON + 1, 3, bytes(size), encode_attributes(NOON + 60 * MICROS)))])
         answer = codec.decode(node.responder.answer(older, PEER.host, briefly=True))
         assert ([key for key, _ in answer.entries], answer.truncated) == (sent, not sent)
