@@ -34,7 +34,7 @@ from gossip.frontends.peer.exchange import PEER_ROUTES
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import Message
+from gossip.sync.wire.messages import Kind, Message
 from tests.support.batch_jobs import JOBS, MIN_KEYS, BatchJob, Pods, beside
 from tests.support.hostile.attack import status_of
 from tests.support.hostile.messages import now, sender
@@ -59,7 +59,7 @@ def merge(node: RunningNode, entries: Entries) -> None:
     """Sends entries to the node's peer port, which is the fastest way to fill a map."""
     source = iter(entries)
     while batch := list(islice(source, 8_000)):
-        body = codec.encode(Message(sender(), opening=True, entries=batch))
+        body = codec.encode(Message(sender(), kind=Kind.OPENING, entries=batch))
         assert status_of(node.peer_port, post(body)) == 200
 
 
@@ -180,7 +180,7 @@ def expire(node: RunningNode, count: int) -> None:
 
 def peer_cases() -> dict[tuple[str, str], list[Case]]:
     """Returns the cases for the peer port, by the (method, path) of their route."""
-    entries = codec.encode(Message(sender(), opening=True, entries=[*plain(b"x", 20_000)]))
+    entries = codec.encode(Message(sender(), kind=Kind.OPENING, entries=[*plain(b"x", 20_000)]))
     return {
         ("GET", "/healthz"): [pipelined("GET /healthz")],
         ("GET", "/readyz"): [pipelined("GET /readyz")],

@@ -17,7 +17,7 @@ from gossip.sync import compat
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 from gossip.sync.wire.link import OnAck
-from gossip.sync.wire.messages import NO_RELAY, Message, PeerFault
+from gossip.sync.wire.messages import Message, PeerFault
 
 Send = Callable[[Address, Sequence[Message], OnAck], None]
 """Sends encoded pushes to a peer, and returns at once. The callback gets the ack of each push, or None on failure."""
@@ -38,8 +38,6 @@ class RoundTrip:
         if ask.shown_time:  # pushes otherwise repeat older metadata, which peers decode only once
             sender = messages[-1].sender
             messages[-1].sender = sender._replace(latest_time=max(sender.latest_time, ask.shown_time))
-        for message in messages:
-            message.relay_to = NO_RELAY
         self._is_encoded = False
         self._delta_pushes = self._encode_deltas(ask.bases) if ask.bases else {}
         """The push with deltas, for each awaited peer that gets it in place of the whole commit."""

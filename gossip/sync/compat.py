@@ -21,7 +21,7 @@ where it is sent.
 """
 
 from gossip.store.entries.entry import NEVER
-from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, History, Message, NodeMeta
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, History, Kind, Message, NodeMeta
 
 MAX_LEGACY_PEERS = 32
 """Number of peers up to which idle links stay open unless each peer `accepts_links`. Any other peer accepts only 64
@@ -50,12 +50,11 @@ def history_of(sender: NodeMeta) -> History:
     return sender.history or History(sender.sync_window.since if sender.has_map else 0, sender.sync_window.until)
 
 
-def eviction_watermark_of(sender: NodeMeta) -> EvictionWatermark:
-    """Returns a peer's eviction watermark. For a peer that can't evict, it suspends eviction on all nodes."""
-    if sender.eviction_watermark is not None:
-        return sender.eviction_watermark
-    # Acks (`time` is 0) and requests for a node's ID (`max_value_bytes` is 0) have no watermark in any release.
-    lacks_eviction = sender.time != 0 and sender.max_value_bytes != 0
+def eviction_watermark_of(message: Message) -> EvictionWatermark:
+    """Returns the eviction watermark of a message's sender. One that can't evict suspends eviction on all nodes."""
+    if message.sender.eviction_watermark is not None:
+        return message.sender.eviction_watermark
+    lacks_eviction = message.kind not in (Kind.ACK, Kind.ID_QUESTION)  # these have no watermark in any release
     return EvictionWatermark(until=0, legacy_until=NEVER if lacks_eviction else 0)
 
 

@@ -21,6 +21,7 @@ from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.peers.stranded import StrandedNodes
 from gossip.sync.round.initiator import Initiator
 from gossip.sync.round.loop import GossipLoop
+from gossip.sync.round.metadata import Metadata
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.round.responder import Responder
 from gossip.threads import seconds_until
@@ -55,7 +56,8 @@ class SyncLayer:
         bootstrap = Bootstrap(peers, discoveries, running_time, threads, on_copied, is_strict, restraint, renames)
         self.bootstrap = bootstrap
 
-        self.protocol = protocol = PeerProtocol(store, bootstrap, settings, rng, network.message_budget)
+        self.metadata = Metadata(store, bootstrap, settings)
+        self.protocol = protocol = PeerProtocol(store, self.metadata, rng, network.message_budget)
         self.broker = Broker(store, is_alone=lambda: bootstrap.reads.is_open and not peers.known())
         self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
 

@@ -3,6 +3,8 @@
 Small alphabets where things should collide, whole ranges where they should not.
 """
 
+from functools import partial
+
 from hypothesis import strategies as st
 
 from gossip.clock import HybridClock
@@ -19,6 +21,7 @@ from gossip.sync.wire.messages import (
     History,
     KeyDigest,
     KeyVersion,
+    Kind,
     Message,
     Newcomer,
     NodeMeta,
@@ -111,11 +114,9 @@ key_digests = st.builds(
     partial=st.booleans(),
 )
 
-messages = st.builds(
+_message = partial(
+    st.builds,
     Message,
-    sender=senders,
-    opening=st.booleans(),
-    truncated=st.booleans(),
     refused=u32,
     child_hashes=st.dictionaries(
         st.integers(0, FIRST_LEAF - 1), st.lists(u64, min_size=FANOUT, max_size=FANOUT).map(tuple), max_size=2
@@ -123,10 +124,20 @@ messages = st.builds(
     key_digests=st.lists(key_digests, max_size=3),
     wants=st.lists(any_keys, max_size=4),
     entries=st.lists(st.tuples(any_keys, any_entries), max_size=4),
-    relay_to=st.none() | st.builds(BroadcastRange, salt=u64, after=u64, until=u64),
     newcomers=st.lists(st.builds(Newcomer, node_id=u64, host=st.ip_addresses(v=4).map(str)), max_size=3),
     atomic=st.binary(max_size=8),
     stats=st.binary(max_size=8),
+)
+_takes_values = senders.filter(lambda sender: sender.max_value_bytes)
+
+messages = st.one_of(
+    _message(senders, st.just(Kind.OPENING), truncated=st.booleans()),
+    _message(_takes_values.filter(lambda sender: sender.time), st.just(Kind.DIFF), truncated=st.booleans()),
+    _message(
+        senders, st.just(Kind.PUSH), more_follows=st.booleans(), relay_to=st.builds(BroadcastRange, u64, u64, u64)
+    ),
+    _message(_takes_values.map(lambda sender: sender._replace(time=0)), st.just(Kind.ACK)),
+    _message(senders.map(lambda sender: sender._replace(max_value_bytes=0)), st.just(Kind.ID_QUESTION)),
 )
 
 

@@ -351,13 +351,14 @@ class Membership:
             if was_copying or is_copying:
                 self._view.invalidate()
 
-    def heard(self, sender: NodeMeta, host: str) -> None:
+    def heard(self, sender: NodeMeta, host: str, only_asks_id: bool = False) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
 
         Messages don't name the sender's port. So the sender's record is found by node ID if the ID is known, and
-        otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer.
+        otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer,
+        unless it `only_asks_id`.
         """
-        if not sender.only_asks_id:
+        if not only_asks_id:
             self.note_phase(sender.node_id, sender.is_copying)
         view = self._current_view()
         if sender.node_id in view.alive_node_ids and not (sender.leaving or sender.joining):
@@ -373,7 +374,7 @@ class Membership:
         if sender.host and (sender.host in view.verified_hosts or host not in view.verified_hosts):
             host = sender.host
         at_host, of_node = view.by_host.get(host, []), view.by_node.get(sender.node_id, [])
-        needs_pushes = not (sender.is_copying or sender.leaving or sender.only_asks_id)
+        needs_pushes = not (sender.is_copying or sender.leaving or only_asks_id)
         if needs_pushes and not at_host and not of_node:
             self._introduce(sender.node_id, host, again=sender.joining)
         sender_addresses = of_node or (at_host if len(at_host) == 1 else [])

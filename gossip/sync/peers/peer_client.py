@@ -17,6 +17,7 @@ from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS, is_evidence
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
+    Kind,
     Message,
     NodeMeta,
     NotAdmitted,
@@ -94,7 +95,7 @@ class PeerClient:
     def _read(self, address: Address, message: Message, answer: bytes) -> Message:
         """Decodes a peer's answer to `message`, and updates the membership and the metrics. Raises PeerFault."""
         reply = codec.decode(answer)
-        is_copying = compat.is_copying(reply) if message.relay_to else reply.sender.is_copying
+        is_copying = compat.is_copying(reply) if message.kind is Kind.PUSH else reply.sender.is_copying
         if is_copying is not None:
             self.peers.note_phase(reply.sender.node_id, is_copying)
         self.answered(address, message.sender, reply.sender)
@@ -191,7 +192,7 @@ class PeerClient:
 
 
 def id_question(cluster: str, node_id: int, now: UnixMicros) -> Message:
-    """Returns a message that `only_asks_id`. It reveals nothing about its sender's entries."""
+    """Returns an ID question. It reveals nothing about its sender's entries."""
     return Message(
         NodeMeta(
             cluster=cluster,
@@ -201,7 +202,8 @@ def id_question(cluster: str, node_id: int, now: UnixMicros) -> Message:
             fingerprint=getrandbits(64),
             max_value_bytes=0,
             leaving=False,
-        )
+        ),
+        Kind.ID_QUESTION,
     )
 
 

@@ -134,7 +134,7 @@ class Broadcaster:
         Returns None if there is nothing to relay, or if the push is a duplicate.
         """
         within = message.relay_to
-        if within in (None, NO_RELAY) or not (self.fanout and message.entries) or within.salt in self._relayed:
+        if within == NO_RELAY or not (self.fanout and message.entries) or within.salt in self._relayed:
             return None
         # Collects the IDs of the nodes that wrote the entries, to skip a node that has them all. An entry whose TTL or
         # last-use time any node may update gives None instead, as the node that wrote it may lack the update.
@@ -148,7 +148,7 @@ class Broadcaster:
         if len(receivers) <= MAX_CHECKED_PEERS and not peers_within(receivers, within):
             return None  # there is no peer to relay to, so don't wake the replicator thread
         self._relayed[within.salt] = None
-        return self.deliver([key for key, _ in message.entries], within, message.truncated, only_writer)
+        return self.deliver([key for key, _ in message.entries], within, message.more_follows, only_writer)
 
     def deliver(
         self,
@@ -179,16 +179,11 @@ class Broadcaster:
             message = self._protocol.push_message(waiting)
             if not message.entries:
                 continue
-            # In a push, `truncated` doesn't mean that data was cut off, but that more pushes follow at once.
-            message.truncated = more
+            message.more_follows = more
             codec.cache_encodings((message,))
-            # `last` is the push marked "don't relay", encoded once for the last peer of every group. It is None if this
-            # node skips any peer because of failures: the group's last peer may still reach that one.
-            last = (
-                codec.with_relay_range(message, NO_RELAY)
-                if len(self._peers.push_targets()) >= self._peers.size()
-                else None
-            )
+            # The last peer of each branch gets the push as it is, and relays it to nobody. But if this node skips any
+            # peer because of failures, that last peer may still reach it.
+            last = message if len(self._peers.push_targets()) >= self._peers.size() else None
             if last and within is None and len(peers) <= fanout:  # fast path: push directly to every peer
                 yield [Delivery(address, last) for address in peers]
                 continue

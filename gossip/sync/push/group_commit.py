@@ -32,7 +32,7 @@ from gossip.sync.push.links import MAX_LINKS, Links
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import NO_RELAY, Message
+from gossip.sync.wire.messages import Kind, Message
 
 RETRY_SECONDS = 0.05
 """Seconds between two attempts to send a group of writes to the peers that have failed or refused it."""
@@ -151,10 +151,8 @@ class GroupCommit:
         # which is how peers learn of a cache flush.
         while queue or not messages:
             message = self._protocol.push_message(queue)
-            # A message without entries is not marked as a push (by `relay_to`), because release 0.5 refuses an empty
-            # push when it is repeated.
-            if message.entries:
-                message.relay_to = NO_RELAY
+            if not message.entries:
+                message.kind = Kind.DIFF  # release 0.5 refuses a repeated empty push
             messages.append(message)
         codec.cache_encodings(messages)
         return messages

@@ -192,7 +192,7 @@ class Pusher:
         return self._now() < self._bulk_until
 
     def _note_bulk_load(self, message: Message) -> None:
-        if message.truncated and message.relay_to:
+        if message.more_follows:
             self._bulk_until = self._now() + BULK_SECONDS
 
     @property
@@ -375,7 +375,7 @@ class Pusher:
             return True
         message = broadcast.deliveries[0].message  # the messages differ only in their relay ranges
         share = max(len(message.encoded) / MAX_IN_FLIGHT_BYTES, len(message.entries) / BATCH_KEYS)
-        is_large = message.truncated or not message.encoded or share > 2 / MAX_IN_FLIGHT
+        is_large = message.more_follows or not message.encoded or share > 2 / MAX_IN_FLIGHT
         return is_large or any(delivery.message.relay_to != NO_RELAY for delivery in broadcast.deliveries)
 
     def _on_ack(self, broadcast: _Broadcast, delivery: Delivery, ack: Message | None) -> None:

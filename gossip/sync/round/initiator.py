@@ -11,7 +11,7 @@ from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS
 from gossip.sync.peers.peer_client import PeerClient, TimedReply
 from gossip.sync.round.protocol import PeerProtocol
-from gossip.sync.wire.messages import PeerFault, PeerIsSelf, SyncResult
+from gossip.sync.wire.messages import Kind, PeerFault, PeerIsSelf, SyncResult
 
 REQUEST_SECONDS = 2.0
 """Timeout of one request to a peer: enough for a few MiB on a slow link."""
@@ -86,7 +86,7 @@ class Initiator:
             while message:
                 began = self._now()
                 if began >= deadline or (self.is_stopping and not leaving):
-                    if message.opening and result.requests:
+                    if message.kind is Kind.OPENING and result.requests:
                         break  # between two comparisons, this is no fault; the next round transfers the rest
                     raise _OutOfTime(f"the sync with {address} ran out of time")
                 reply = self._client.send(address, message, min(timeout, deadline - began) if leaving else timeout)

@@ -1,7 +1,7 @@
 """The node that answers: decodes a peer's request, has `protocol.py` merge and answer it, and notes who has called.
 
-The request is part of a sync, or a push. A push's metadata (`codec.Parts`) is *known* if a recent push had the same.
-Only its entries are then decoded.
+Its `Kind` says whether the request is part of a sync, a push or an ID question. A push's metadata (`codec.Parts`) is
+*known* if a recent push had the same. Only its entries are then decoded.
 """
 
 import math
@@ -19,7 +19,7 @@ from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.push.replicator import Replicator
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, NO_RELAY, DeltaCommit, Message, NodeMeta
+from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, NO_RELAY, DeltaCommit, Kind, Message, NodeMeta
 
 MAX_BRIEF_BYTES = 32 * 1024
 """The most bytes of keys, values and attributes in a brief answer, which needs no share of the memory budget."""
@@ -92,7 +92,12 @@ class Responder:
         message = codec.decode(request)
         if parts.deltas:
             message.entries, message.atomic = self._rebuild(parts)
-        response = self._answer(message, parts.metadata, host, briefly)
+        if message.kind is Kind.PUSH:
+            response = self._answer_push(message, parts.metadata, host)
+        elif message.kind is Kind.ID_QUESTION:
+            response = self._answer_id_question(message, host)
+        else:
+            response = self._answer_sync(message, host, briefly)
         return self._with_vote(response, message.sender, message.atomic, parts) if message.atomic else response
 
     def ack(self, sender: NodeMeta, push: bytes, parts: codec.Parts, host: str) -> bytes:
@@ -121,47 +126,57 @@ class Responder:
             self.large_votes_until = time.monotonic() + LARGE_VOTE_SECONDS
         return response
 
-    def _answer(self, message: Message, metadata: bytes, host: str, briefly: bool) -> bytes:
-        if message.relay_to:
-            reply, merged = self._protocol.handle_push(message, self._voter.merge if message.atomic else None)
-        else:
-            reply, merged = self._protocol.answer(message)
-            if briefly and sum(entry_size(*item) for item in reply.entries) > MAX_BRIEF_BYTES:
-                reply.entries, reply.truncated = [], True
-            self._faults.report_withheld(reply.withheld)
-        self._count(len(message.entries), merged)
+    def _answer_push(self, push: Message, metadata: bytes, host: str) -> bytes:
+        ack, merged = self._protocol.handle_push(push, self._voter.merge if push.atomic else None)
+        self._count(len(push.entries), merged)
+        if push.sender.node_id != ack.sender.node_id:
+            self._note_caller(push.sender, host, in_sync=False)  # a push has an earlier fingerprint
+            if push.relay_to == NO_RELAY and not push.more_follows:
+                self._remember(metadata, push.sender)
+        self._replicator.relay(push)
+        return ack.encoded
+
+    def _answer_id_question(self, question: Message, host: str) -> bytes:
+        reply, merged = self._protocol.answer(question)
+        self._count(len(question.entries), merged)
+        if question.sender.node_id != reply.sender.node_id:
+            self._peers.heard(question.sender, host, only_asks_id=True)
+        reply.stats = "".join(f"{name}={value}\n" for name, value in self._stats().items()).encode()
+        return codec.encode(reply)
+
+    def _answer_sync(self, request: Message, host: str, briefly: bool) -> bytes:
+        """Returns the encoded diff for an opening, a later request of a comparison, or a ping."""
+        reply, merged = self._protocol.answer(request)
+        if briefly and sum(entry_size(*item) for item in reply.entries) > MAX_BRIEF_BYTES:
+            reply.entries, reply.truncated = [], True
+        self._faults.report_withheld(reply.withheld)
+        self._count(len(request.entries), merged)
         self._metrics.entries_sent.add(len(reply.entries))
-        if message.opening:
+        sender, is_opening = request.sender, request.kind is Kind.OPENING
+        if is_opening:
             self._metrics.syncs_answered.add()
-        if message.sender.node_id != reply.sender.node_id:
-            self._update_membership(message, reply.sender, host)
-            if message.relay_to == NO_RELAY and not message.truncated:
-                self._remember(metadata, message.sender)
-        if message.sender.joining:
-            reply.newcomers = self._peers.newcomers(message.sender.node_id)
-        if message.sender.only_asks_id:
-            reply.stats = "".join(f"{name}={value}\n" for name, value in self._stats().items()).encode()
-        response = codec.encode(reply)
-        self._replicator.relay(message)
-        return response
+        if sender.node_id != reply.sender.node_id:
+            in_sync = sender.fingerprint == reply.sender.fingerprint
+            self._note_caller(sender, host, in_sync)
+            if is_opening:
+                self._peers.stats.called(sender._replace(version=compat.version_of(request)), in_sync)
+            elif in_sync:  # in the middle of a sync, different maps say nothing
+                self._peers.stats.called(sender, in_sync)
+        if sender.joining:
+            reply.newcomers = self._peers.newcomers(sender.node_id)
+        return codec.encode(reply)
+
+    def _note_caller(self, sender: NodeMeta, host: str, in_sync: bool) -> None:
+        """Tells the membership, and a running bootstrap, that a peer has called."""
+        self._peers.heard(sender, host)
+        if not self._bootstrap.is_ready:
+            self._bootstrap.on_message(sender, in_sync)
 
     def _remember(self, metadata: bytes, sender: NodeMeta) -> None:
-        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.staleness.stale_since(sender):
+        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.metadata.staleness.stale_since(sender):
             self._known_metadata[metadata] = sender, self._now() + KNOWN_METADATA_SECONDS
 
     def _count(self, received: int, merged: MergeResult) -> None:
         if merged.refused:
             self._faults.report_all(merged.faults())
         self._metrics.entries_received.add(received)
-
-    def _update_membership(self, message: Message, own: NodeMeta, host: str) -> None:
-        """Records that the sender is alive, and whether it is in sync. In the middle of a sync, maps may differ."""
-        sender = message.sender
-        self._peers.heard(sender, host)
-        in_sync = not message.relay_to and sender.fingerprint == own.fingerprint  # a push has an earlier fingerprint
-        if not (self._bootstrap.is_ready or sender.only_asks_id):
-            self._bootstrap.on_message(sender, in_sync)
-        if message.opening:
-            sender = sender._replace(version=compat.version_of(message))
-        if message.opening or in_sync:
-            self._peers.stats.called(sender, in_sync)

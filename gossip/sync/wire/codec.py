@@ -34,6 +34,7 @@ from gossip.sync.wire.messages import (
     History,
     KeyDigest,
     KeyVersion,
+    Kind,
     Message,
     Newcomer,
     NodeMeta,
@@ -55,11 +56,9 @@ _HEADER = struct.Struct(">2sBBQQQQQIB")
 name follows it."""
 _CLUSTER_LENGTH_OFFSET = _HEADER.size - 1
 
-# Bits of the `flags` field at the start of a message between nodes. In order: the message begins a Merkle tree
-# comparison; it leaves data out; the sender is shutting down; is still bootstrapping; asks to be included in `wait=all`
-# writes; accepts a persistent push connection from each of 64 peers.
+# Bits of the header's field `flags`. In a push, the second bit stands for `Message.more_follows`.
 _OPENING, _TRUNCATED, _LEAVING, _STARTING, _JOINING, _SUPPORTS_LINKS = 1, 2, 4, 8, 16, 32
-_KEEPS_RESTRAINT, _INCOMPLETE = 64, 128  # see `NodeMeta`
+_KEEPS_RESTRAINT, _INCOMPLETE = 64, 128
 
 _SECTION = struct.Struct(">BI")
 """The start of each section of a message: its tag, and the length of its content in bytes."""
@@ -165,17 +164,14 @@ def cache_encodings(pushes: Iterable[Message]) -> None:
             room -= size
 
 
-def with_relay_range(message: Message, relay_to: BroadcastRange) -> Message:
-    """Returns a copy of a push with `relay_to` appended: the peers to which one receiver relays it.
+def with_relay_range(push: Message, relay_to: BroadcastRange) -> Message:
+    """Returns a copy of a push for one receiver, which relays it to the peers in `relay_to`.
 
     If the push's encoding is cached, the entries are not encoded again for each receiver.
     """
-    if not message.encoded:
-        return replace(message, relay_to=relay_to)
-    encoded = message.encoded + _relay_section(relay_to)
-    return Message(
-        message.sender, truncated=message.truncated, entries=message.entries, relay_to=relay_to, encoded=encoded
-    )
+    # The range is the end of an encoded push.
+    encoded = b"".join((memoryview(push.encoded)[: -_RANGE.size], _RANGE.pack(*relay_to))) if push.encoded else b""
+    return replace(push, relay_to=relay_to, encoded=encoded, compressed=None)
 
 
 def encode(message: Message) -> bytes:
@@ -185,9 +181,13 @@ def encode(message: Message) -> bytes:
 
 def encode_chunks(message: Message) -> list[bytes]:
     """Returns a message in the wire format, as chunks. Each value is a chunk of its own, and is not copied."""
-    header, sender_sections = _encode_metadata(
-        message.sender, message.opening, message.truncated, message.supports_links, message.refused
+    is_push = message.kind is Kind.PUSH
+    flags = (
+        (_OPENING if message.kind is Kind.OPENING else 0)
+        | (_TRUNCATED if (message.more_follows if is_push else message.truncated) else 0)
+        | (_SUPPORTS_LINKS if message.supports_links else 0)
     )
+    header, sender_sections = _encode_metadata(message.sender, flags, message.refused)
     chunks = [header]
     if message.atomic:
         chunks += _section(_TAG_ATOMIC, [message.atomic])
@@ -211,23 +211,21 @@ def encode_chunks(message: Message) -> list[bytes]:
         chunks += _section(_TAG_NEWCOMERS, newcomers)
     if message.stats:
         chunks += _section(_TAG_STATS, [message.stats])
-    if message.relay_to:
-        chunks.append(_relay_section(message.relay_to))
+    if is_push:
+        chunks.append(_SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*message.relay_to))
     return chunks
 
 
 @lru_cache(maxsize=4)  # pushes repeat their metadata for seconds
-def _encode_metadata(
-    sender: NodeMeta, opening: bool, truncated: bool, supports_links: bool, refused: int
-) -> tuple[bytes, bytes]:
-    """Returns a message's header with the cluster's name, and the sections that describe its sender."""
-    flags = (
-        (_OPENING if opening else 0)
-        | (_TRUNCATED if truncated else 0)
-        | (_LEAVING if sender.leaving else 0)
+def _encode_metadata(sender: NodeMeta, flags: int, refused: int) -> tuple[bytes, bytes]:
+    """Returns a message's header with the cluster's name, and the sections that describe its sender.
+
+    `flags` has the bits that describe the message.
+    """
+    flags |= (
+        (_LEAVING if sender.leaving else 0)
         | (_STARTING if sender.starting else 0)
         | (_JOINING if sender.joining else 0)
-        | (_SUPPORTS_LINKS if supports_links else 0)
         | (_KEEPS_RESTRAINT if sender.keeps_restraint else 0)
         | (_INCOMPLETE if sender.incomplete else 0)
     )
@@ -259,10 +257,6 @@ def _encode_metadata(
     if sender.host:
         chunks += _section(_TAG_HOST, [_pack_ip(sender.host)])
     return header + cluster, b"".join(chunks)
-
-
-def _relay_section(relay_to: BroadcastRange) -> bytes:
-    return _SECTION.pack(_TAG_RELAY_TO, _RANGE.size) + _RANGE.pack(*relay_to)
 
 
 def with_vote(ack: bytes, vote: bytes, entries: list[tuple[bytes, Entry]], has_rebuilt: bool = False) -> bytes:
@@ -446,14 +440,13 @@ def _decode(data: bytes) -> Message:
         raise UnknownVersion(f"protocol version {header.version} is not supported; this node uses version {VERSION}")
     message = Message(
         sender=_PLACEHOLDER_SENDER,
-        opening=bool(header.flags & _OPENING),
-        truncated=bool(header.flags & _TRUNCATED),
         refused=header.refused,
         supports_links=bool(header.flags & _SUPPORTS_LINKS),
     )
     sync_window = _PLACEHOLDER_SENDER.sync_window
     gc_watermark = eviction_watermark = history = None
     name = release = host = ""
+    has_range = False
     items, end = 0, _HEADER.size + header.cluster_length
     if end > len(data):
         raise _size_error(len(data), end)
@@ -484,7 +477,7 @@ def _decode(data: bytes) -> Message:
         elif tag == _TAG_DELTA_SUPPORT:
             message.accepts_deltas, message.has_rebuilt = True, data.startswith(b"\1", start, end)
         elif tag == _TAG_RELAY_TO:
-            message.relay_to = BroadcastRange(*_RANGE.unpack(data[start:end]))
+            message.relay_to, has_range = BroadcastRange(*_RANGE.unpack(data[start:end])), True
         elif tag == _TAG_ENTRIES:
             items = _read_entries(data, start, end, message.entries, items)
         elif tag == _TAG_KEY_DIGESTS:
@@ -501,6 +494,11 @@ def _decode(data: bytes) -> Message:
         elif tag == _TAG_NEWCOMERS:
             for node, ip in _NEWCOMER.iter_unpack(data[start:end]):
                 message.newcomers.append(Newcomer(node, _unpack_ip(ip)))
+    message.kind = _kind_of(header, has_range)
+    if message.kind is Kind.PUSH:
+        message.more_follows = bool(header.flags & _TRUNCATED)
+    else:
+        message.truncated = bool(header.flags & _TRUNCATED)
     message.sender = NodeMeta(
         cluster=cluster,
         node_id=header.node_id,
@@ -522,6 +520,17 @@ def _decode(data: bytes) -> Message:
         history=None if history is None else History(*(_HISTORY.unpack(history) if history else sync_window)),
     )
     return message
+
+
+def _kind_of(header: _Header, has_range: bool) -> Kind:
+    """Returns the kind of a message with this header, and with or without a broadcast range."""
+    if has_range:
+        return Kind.PUSH
+    if header.flags & _OPENING:
+        return Kind.OPENING
+    if not header.max_value_bytes:
+        return Kind.ID_QUESTION
+    return Kind.DIFF if header.time else Kind.ACK
 
 
 _PLACEHOLDER_SENDER = NodeMeta("", node_id=0, time=0, latest_time=0, fingerprint=0, max_value_bytes=0, leaving=False)

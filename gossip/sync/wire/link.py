@@ -23,7 +23,7 @@ from gossip.parsing.address import Address
 from gossip.security.signing import Challenge, NonceSequence
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, parse_head
-from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, MESSAGE_BUDGET, NO_RELAY, SECONDS_PER_BYTE, Message
+from gossip.sync.wire.messages import LARGE_MESSAGE_BYTES, MESSAGE_BUDGET, NO_RELAY, SECONDS_PER_BYTE, Kind, Message
 from gossip.sync.wire.pool import RECEIVE_BYTES
 from gossip.sync.wire.transport import Transport
 
@@ -57,7 +57,7 @@ class Push:
 
 
 def _is_plain(message: Message) -> bool:
-    return message.relay_to == NO_RELAY and not message.atomic and bool(message.encoded)
+    return message.kind is Kind.PUSH and message.relay_to == NO_RELAY and not message.atomic and bool(message.encoded)
 
 
 def _coalesce(pushes: list[Push]) -> Push:
@@ -70,7 +70,7 @@ def _coalesce(pushes: list[Push]) -> Push:
     callbacks = [push.on_ack for push in pushes]
     latest = pushes[-1].message
     entries = [entry for push in pushes for entry in push.message.entries]
-    message = Message(latest.sender, truncated=latest.truncated, entries=entries, relay_to=NO_RELAY)
+    message = Message(latest.sender, Kind.PUSH, more_follows=latest.more_follows, entries=entries)
     message.encoded = codec.encode(message)
     return Push(message, max(push.timeout for push in pushes), on_ack, size=len(message.encoded))
 
@@ -86,8 +86,9 @@ def _withhold(push: Push, max_value_bytes: int) -> Push:
     def on_ack(ack: Message | None) -> None:
         report(ack and replace(ack, refused=ack.refused + withheld))
 
-    relay_to = message.relay_to if entries or message.atomic else None  # release 0.5 refuses a repeated empty push
-    rest = replace(message, entries=entries, relay_to=relay_to, encoded=b"", compressed=None)
+    rest = replace(message, entries=entries, encoded=b"", compressed=None)
+    if not (entries or message.atomic):  # release 0.5 refuses a repeated empty push
+        rest.kind, rest.truncated = Kind.DIFF, message.more_follows
     if message.encoded:
         rest.encoded = codec.encode(rest)
     return replace(push, message=rest, on_ack=on_ack)

@@ -6,7 +6,7 @@ Invariant: all times in messages are wall-clock microseconds since the Unix epoc
 """
 
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import Enum, auto
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
@@ -296,11 +296,6 @@ class NodeMeta(NamedTuple):
     """None up to release 0.11, and in acks."""
 
     @property
-    def only_asks_id(self) -> bool:
-        """Whether the message only checks who answers, as the doctor's does. Its flags then say nothing."""
-        return not self.max_value_bytes
-
-    @property
     def is_copying(self) -> bool:
         """Whether the node is starting, and does not ask yet that writes wait for it."""
         return self.starting and not self.joining
@@ -381,15 +376,33 @@ class DeltaCommit(NamedTuple):
     """Bytes of the values that the deltas give. A receiver rebuilds no more than this."""
 
 
+class Kind(Enum):
+    """The purpose of a message. The wire format has no field for it, so `codec.decode` derives it."""
+
+    OPENING = auto()
+    """The first request of a comparison, which describes the root of the sender's Merkle tree."""
+    DIFF = auto()
+    """A later request of a comparison, or the response to any request but a push. As a request, an empty diff is a
+    *ping*."""
+    PUSH = auto()
+    """A request with new writes, or with a step of an atomic command."""
+    ACK = auto()
+    """The response to a push."""
+    ID_QUESTION = auto()
+    """A request that only checks who answers, as the doctor's does. Its sender's flags say nothing."""
+
+
 @dataclass
 class Message:
-    """One request or response of the peer protocol: a step of a sync, a push, a ping or an ack."""
+    """One request or response of the peer protocol."""
 
     sender: NodeMeta
-    opening: bool = False
-    """Whether this message begins a comparison of the two nodes' Merkle trees, at the root."""
+    kind: Kind = Kind.DIFF
     truncated: bool = False
-    """Whether the sender left hashes, keys or entries out, so that the nodes must compare their stores again."""
+    """In an opening or a diff: whether the sender left hashes, keys or entries out, so that the nodes must compare
+    their stores again."""
+    more_follows: bool = False
+    """In a push: whether further pushes follow at once, as in a bulk load."""
     refused: int = 0
     """In an answer: how many entries of the request the sender refused."""
     supports_links: bool = False
@@ -405,7 +418,7 @@ class Message:
     wants: list[bytes] = field(default_factory=list)
     """Keys whose entries the sender asks for."""
     entries: list[tuple[bytes, Entry]] = field(default_factory=list)
-    relay_to: BroadcastRange | None = None
+    relay_to: BroadcastRange = NO_RELAY
     """In a push: the peers to which the receiver relays the entries."""
     newcomers: list[Newcomer] = field(default_factory=list)
     """In an answer to a joining node: the other nodes that joined recently, which DNS may not list yet."""
@@ -418,7 +431,7 @@ class Message:
     has_rebuilt: bool = False
     """In the ack of a commit with deltas: whether the sender has rebuilt all entries, and has handled the commit."""
     stats: bytes = b""
-    """In the answer to a message that `only_asks_id`: some lines of the sender's `/stats`."""
+    """In the answer to an ID question: some lines of the sender's `/stats`."""
     encoded: bytes = field(default=b"", compare=False, repr=False)
     """The cached wire encoding, for a message that is sent more than once; otherwise empty. See
     `gossip.sync.wire.codec.cache_encodings`."""
@@ -456,6 +469,13 @@ class SyncResult:
     """Number of entries not sent because their values exceed the peer's size limit."""
     merged: MergeResult = field(default_factory=MergeResult)
     """How many of the peer's entries this node applied, and how many it refused."""
+
+    def count_exchange(self, request: Message, reply: Message) -> None:
+        """Adds one request of a comparison, and the peer's reply."""
+        self.peer = reply.sender
+        self.requests += 1
+        self.sent += len(request.entries)
+        self.refused_by_peer += reply.refused
 
     @property
     def is_finished(self) -> bool:

@@ -14,6 +14,7 @@ from gossip.sync.wire.messages import (
     EvictionWatermark,
     KeyDigest,
     KeyVersion,
+    Kind,
     Message,
     NodeMeta,
 )
@@ -51,7 +52,7 @@ PEER = sender()
 
 def opening(entries: Iterable[tuple[bytes, Entry]] = (), by: NodeMeta | None = None) -> bytes:
     """Returns the encoded first message of an anti-entropy exchange, from the sender `by` or from a random sender."""
-    return codec.encode(Message(by or sender(), opening=True, entries=[*entries]))
+    return codec.encode(Message(by or sender(), kind=Kind.OPENING, entries=[*entries]))
 
 
 def section(tag: int, content: bytes) -> bytes:
@@ -61,12 +62,12 @@ def section(tag: int, content: bytes) -> bytes:
 def random_child_hashes() -> bytes:
     """Returns an encoded message with random Merkle tree hashes, so that every subtree differs from the receiver's."""
     subtrees: dict[int, ChildHashes] = {part: tuple(random.getrandbits(64) for _ in range(16)) for part in range(4369)}
-    return codec.encode(Message(sender(), opening=True, child_hashes=subtrees))
+    return codec.encode(Message(sender(), kind=Kind.OPENING, child_hashes=subtrees))
 
 
 def digest_of_absent_keys() -> bytes:
     keys = {b"ghost%d" % number: KeyVersion(now(), number) for number in range(20_000)}
-    return codec.encode(Message(sender(), opening=True, key_digests=[KeyDigest(0, keys, False)]))
+    return codec.encode(Message(sender(), kind=Kind.OPENING, key_digests=[KeyDigest(0, keys, False)]))
 
 
 def tombstones(first: int, count: int) -> bytes:
@@ -81,7 +82,7 @@ def broadcast_of_long_keys(salt: int) -> bytes:
     Only `salt`, which selects the broadcast tree, differs between such messages.
     """
     entries = [(b"%02d" % number + b"k" * 65_000, Entry(1, 1, b"", b"")) for number in range(45)]
-    return codec.encode(Message(sender(), entries=entries, relay_to=BroadcastRange(salt, 0, 2**64 - 1)))
+    return codec.encode(Message(sender(), entries=entries, kind=Kind.PUSH, relay_to=BroadcastRange(salt, 0, 2**64 - 1)))
 
 
 def compress(body: bytes) -> bytes:

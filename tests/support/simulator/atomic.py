@@ -25,7 +25,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.wait_setting import ALL, MAJORITY
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import PeerDead, PeerFault
+from gossip.sync.wire.messages import Kind, PeerDead, PeerFault
 from tests.support.fakes import NOON
 from tests.support.outside import FakeNetwork, sync_layer
 
@@ -217,6 +217,7 @@ class Node:
         if addresses := self.peers.known():
             self.store.counters.flush()
             message = self.protocol.push_message(deque(key for key, _ in self.store.items()))
+            message.kind = Kind.DIFF
             message.encoded = codec.encode(message)
             self._send(self.world.rng.choice(addresses), message, lambda ack: None)
         self._after(1.0, self._gossip)

@@ -49,7 +49,7 @@ class NodeStatus:
             NodeWarning("sessions", self.keyspace.protection.warning),
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
-            NodeWarning("replica", self.sync.protocol.staleness.warning),
+            NodeWarning("replica", self.sync.metadata.staleness.warning),
             NodeWarning("seeds", self.storage.seeds.warning),
             *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
             *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),

@@ -17,7 +17,6 @@ from gossip.security.signing import Signer
 from gossip.store.table import StoreLimits
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import body_length, encode_head, parse_head
-from gossip.sync.wire.messages import NO_RELAY
 from tests.support.fakes import make_protocol, make_store
 from tests.unit.frontends.http.api import Api
 from tests.unit.net.http.serving import connect, send_apart
@@ -40,7 +39,6 @@ class Peer:
         self._store.put(key, value)
         message = self._protocol.push_message(deque([key]))
         message.sender = message.sender._replace(cluster=cluster)
-        message.relay_to = NO_RELAY
         return codec.encode(message)
 
     def request(self, body):

@@ -10,7 +10,7 @@ from gossip.parsing.address import Address
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import NO_RELAY, Message, NodeMeta, State
+from gossip.sync.wire.messages import Kind, Message, NodeMeta, State
 from tests.support.fakes import NOON, FakeMonotonicClock
 
 OWN, PEER = Address("10.0.0.1", 46747), Address("10.0.0.2", 46747)
@@ -33,7 +33,7 @@ class Case:
             self.peers.heard(sender, PEER.host)
 
     def read_ack(self, sender: NodeMeta, supports_links: bool = True) -> None:
-        push = Message(READY._replace(node_id=1), relay_to=NO_RELAY)
+        push = Message(READY._replace(node_id=1), kind=Kind.PUSH)
         ack = Message(sender._replace(time=0), supports_links=supports_links)
         self._client.read_ack(PEER, push, codec.encode(ack))
 
@@ -66,7 +66,8 @@ def test_join_counts_although_it_comes_before_the_peers_address_is_known() -> No
 
 def test_question_for_this_nodes_id_says_nothing_about_the_senders_phase() -> None:
     case = Case()
-    case.hear(STARTING, READY._replace(max_value_bytes=0))
+    case.hear(STARTING)
+    case.peers.heard(READY, PEER.host, only_asks_id=True)
     assert not case.is_awaited
 
 

@@ -437,9 +437,8 @@ def test_named_node_is_a_peer_if_it_is_unknown() -> None:
         (sender(), ""),
         (sender(starting=True), "10.0.0.2"),
         (sender(leaving=True), "10.0.0.2"),
-        (sender(max_value_bytes=0), "10.0.0.2"),
     ],
-    ids=["known", "loopback", "loopback, IPv6", "disconnected", "copies the map", "is stopping", "takes no values"],
+    ids=["known", "loopback", "loopback, IPv6", "disconnected", "copies the map", "is stopping"],
 )
 def test_other_senders_are_not_added_as_peers(message: NodeMeta, host: str) -> None:
     table = Table(A)

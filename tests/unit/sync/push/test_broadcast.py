@@ -18,7 +18,7 @@ from gossip.sync.push.broadcast import (
     whole_ring,
 )
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import BroadcastRange
+from gossip.sync.wire.messages import NO_RELAY, BroadcastRange
 from tests.support.fakes import NOON, make_protocol, make_store
 from tests.unit.sync.push.messages import ENTRY, WRITER, message_from_peer
 
@@ -104,7 +104,7 @@ def test_peers_get_the_same_bytes_if_nobody_is_left_to_relay_a_message_to() -> N
 def test_peers_relay_a_message_to_one_that_failed_here() -> None:
     made = run(make_broadcaster(fanout=40, failed=[PEERS[5]]).deliver([b"a"]))
     assert len(made) == 39
-    relayed = [peers_within(PEERS, delivery.message.relay_to) for delivery in made if delivery.message.relay_to]
+    relayed = [peers_within(PEERS, delivery.message.relay_to) for delivery in made]
     assert [peer for found in relayed for _, peer in found] == [PEERS[5]]
 
 
@@ -114,7 +114,7 @@ def test_message_of_a_bulk_load_goes_to_one_peer_which_relays_it_to_all_others()
     assert within
     relayed = [peer for branch in branches(PEERS, within, fanout=3) for _, peer in branch.peers]
     assert {delivery.address, *relayed} == {*PEERS}
-    assert delivery.message.truncated
+    assert delivery.message.more_follows
 
 
 def test_next_peer_of_the_branch_replaces_one_that_does_not_accept() -> None:
@@ -145,14 +145,13 @@ def test_messages_of_clients_are_not_sent_to_the_node_that_published_them() -> N
 def test_entries_that_exceed_one_message_are_sent_in_several() -> None:
     made = run(make_broadcaster(fanout=1, budget=200).deliver([b"a", b"b", b"c"]))
     assert [[key for key, _ in delivery.message.entries] for delivery in made] == [[b"a"], [b"b"], [b"c"]]
-    assert not any(delivery.message.truncated for delivery in made), "or all nodes expect a bulk load"
+    assert not any(delivery.message.more_follows for delivery in made), "or all nodes expect a bulk load"
 
 
 def test_message_is_relayed_within_the_range_that_it_names() -> None:
     start, end = RING // 4, RING // 2
     ranges = []
     for delivery in run(make_broadcaster().relay(message_from_peer(b"a", after=start, until=end))):
-        assert delivery.message.relay_to
         assert [delivery.message.relay_to.after] == ring_positions(7, [delivery.address])
         ranges.append(delivery.message.relay_to)
     assert len(ranges) == 3
@@ -169,7 +168,7 @@ def test_message_that_comes_again_is_relayed_once() -> None:
 def test_message_is_relayed_only_if_it_asks_for_that_and_its_entries_are_stored() -> None:
     node = make_broadcaster()
     message = message_from_peer(b"a")
-    message.relay_to = None
+    message.relay_to = NO_RELAY
     assert run(node.relay(message)) == []
     assert run(node.relay(message_from_peer())) == []
     assert run(node.relay(message_from_peer(b"refused by this node"))) == []
@@ -177,7 +176,7 @@ def test_message_is_relayed_only_if_it_asks_for_that_and_its_entries_are_stored(
 
 def test_relayed_message_says_whether_more_will_follow() -> None:
     node, message = make_broadcaster(), message_from_peer(b"a")
-    assert [delivery.message.truncated for delivery in run(node.relay(message))] == [False] * 3
+    assert [delivery.message.more_follows for delivery in run(node.relay(message))] == [False] * 3
     message = message_from_peer(b"a", salt=8)
-    message.truncated = True
-    assert [delivery.message.truncated for delivery in run(node.relay(message))] == [True] * 3
+    message.more_follows = True
+    assert [delivery.message.more_follows for delivery in run(node.relay(message))] == [True] * 3

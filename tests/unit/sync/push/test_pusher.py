@@ -137,7 +137,7 @@ def test_bulk_load_of_a_peer_is_announced_by_its_messages():
     cluster, message = Cluster(), message_from_peer(b"a")
     cluster.pusher.relay(message)
     assert not cluster.pusher.in_bulk_load()
-    message.truncated = True
+    message.more_follows = True
     cluster.pusher.relay(message)
     assert cluster.pusher.in_bulk_load()
 

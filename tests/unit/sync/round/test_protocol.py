@@ -21,6 +21,7 @@ from gossip.sync.wire.messages import (
     History,
     KeyDigest,
     KeyVersion,
+    Kind,
     Message,
     NodeMeta,
     OtherCluster,
@@ -126,7 +127,7 @@ def test_message_describes_its_sender() -> None:
     store.merge([(b"k", Entry(NOON + 5, 2, b"v"))])
     store.start_draining()
     message = make_protocol(store, "here").opening_message()
-    assert message.opening
+    assert message.kind is Kind.OPENING
     described = NodeMeta("here", 7, NOON, NOON + 5, store.fingerprint(), 44, leaving=True)
     assert message.sender == described._replace(
         history=History(NOON, NOON), gc_watermark=GcWatermark(0, 0), eviction_watermark=EvictionWatermark(0, 0)
@@ -305,9 +306,9 @@ def test_leaving_node_sends_all_writes_that_were_never_pushed_before_it_compares
     while message:
         messages.append(message)
         message = requests.send(send(message))
-    pushed = [key for message in messages if not message.opening for key, _ in message.entries]
+    pushed = [key for message in messages if message.kind is not Kind.OPENING for key, _ in message.entries]
     assert len(pushed) == 12_000
-    assert messages[-1].opening
+    assert messages[-1].kind is Kind.OPENING
 
 
 def test_pushes_repeat_their_sender_metadata_for_some_seconds() -> None:

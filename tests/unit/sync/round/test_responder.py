@@ -10,8 +10,9 @@ from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
+from gossip.sync.peers.peer_client import id_question
 from gossip.sync.wire import codec
-from gossip.sync.wire.messages import NO_RELAY, BroadcastRange, History, Message, State
+from gossip.sync.wire.messages import BroadcastRange, History, Kind, Message, State
 from tests.support.fakes import NOON, make_protocol, make_store
 from tests.support.outside import FakeNetwork, sync_layer
 
@@ -27,10 +28,10 @@ class Node:
         sync = sync_layer(self.store, FakeNetwork(lambda: [PEER], relay=self.relayed.append), time.monotonic)
         self.peers, self.bootstrap = sync.peers, sync.bootstrap
         self.faults, self.metrics = sync.client.faults, sync.client.metrics
-        self.responder = sync.new_responder(voter=None, stats=dict)
+        self.responder = sync.new_responder(voter=None, stats=lambda: {"name": "one"})
 
-    def answer(self, message: Message) -> Message:
-        return codec.decode(self.responder.answer(codec.encode(message), PEER.host))
+    def answer(self, message: Message, host: str = PEER.host) -> Message:
+        return codec.decode(self.responder.answer(codec.encode(message), host))
 
 
 @pytest.fixture
@@ -51,16 +52,23 @@ def push(*entries: tuple[bytes, Entry]) -> bytes:
     return codec.encode(message)
 
 
-def test_entries_of_a_message_are_merged_and_relayed(node: Node) -> None:
+def test_entries_of_a_sync_are_merged_but_not_relayed(node: Node) -> None:
     message = opening((b"k", Entry(NOON, 2, b"v")))
     node.answer(message)
     assert node.store.get_stored(b"k") == Entry(NOON, 2, b"v")
-    assert node.relayed == [message]
+    assert node.relayed == []
+
+
+def test_id_question_gets_statistics_and_adds_no_peer(node: Node) -> None:
+    answer = node.answer(id_question("test", 2, NOON), host="10.0.0.2")
+    assert (answer.sender.node_id, answer.stats, node.peers.known()) == (1, b"name=one\n", [PEER])
+    answer = node.answer(make_protocol(make_store(2)).ping_message(), host="10.0.0.2")
+    assert (answer.stats, len(node.peers.known())) == (b"", 2)
 
 
 def test_answer_to_a_push_only_says_that_it_arrived(node: Node) -> None:
     message = codec.decode(push((b"k", Entry(NOON, 2, b"v")), (b"future", Entry(2 * NOON, 2, b"v"))))
-    message.relay_to = BroadcastRange(7, 8, 9)
+    message.kind, message.relay_to = Kind.PUSH, BroadcastRange(7, 8, 9)
     answer = node.answer(message)
     assert (answer.is_empty, answer.refused, answer.sender.node_id, answer.sender.leaving) == (True, 1, 1, False)
     assert node.store.get_stored(b"k") == Entry(NOON, 2, b"v")
@@ -72,7 +80,7 @@ def test_answer_to_a_push_only_says_that_it_arrived(node: Node) -> None:
 def repeated_push(store: Store, *entries: tuple[bytes, Entry]) -> Message:
     """Returns a push of a node, which nobody need relay."""
     message = make_protocol(store).push_message(deque())
-    message.entries, message.relay_to = [*entries], NO_RELAY
+    message.entries = [*entries]
     return message
 
 
@@ -132,7 +140,7 @@ def test_brief_answer_leaves_out_large_entries(node: Node) -> None:
 def test_exchange_is_counted_once_however_many_messages_it_has(node: Node) -> None:
     message = opening()
     node.answer(message)
-    message.opening = False
+    message.kind = Kind.DIFF
     node.answer(message)
     assert node.metrics.syncs_answered.total == 1
 

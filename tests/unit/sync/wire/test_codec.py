@@ -17,6 +17,7 @@ from gossip.sync.wire.messages import (
     History,
     KeyDigest,
     KeyVersion,
+    Kind,
     Message,
     Newcomer,
     NodeMeta,
@@ -46,7 +47,7 @@ def entry_record(key_length: int, value_length: int, attributes_length: int, kin
 ENCODED = {
     "empty": (Message(SENDER), HEADER),
     "flags": (
-        Message(SENDER._replace(leaving=True, starting=True, joining=True), opening=True, truncated=True),
+        Message(SENDER._replace(leaving=True, starting=True, joining=True), kind=Kind.OPENING, truncated=True),
         b"GC\x01\x1f" + HEADER[4:],
     ),
     "refused": (Message(SENDER, refused=6), HEADER[:-3] + b"\6\x01c"),
@@ -70,9 +71,15 @@ ENCODED = {
         HEADER + section(ENTRIES, b"\0\0\0\x01" + entry_record(1, 0, 0, 0) + b"k"),
     ),
     "relay range": (
-        Message(SENDER, relay_to=BroadcastRange(7, 8, 9)),
+        Message(SENDER, kind=Kind.PUSH, relay_to=BroadcastRange(7, 8, 9)),
         HEADER + section(RELAY_TO, struct.pack(">3Q", 7, 8, 9)),
     ),
+    "push that others follow": (
+        Message(SENDER, Kind.PUSH, more_follows=True),
+        b"GC\x01\x02" + HEADER[4:] + section(RELAY_TO, bytes(24)),
+    ),
+    "ack": (Message(SENDER._replace(time=0), Kind.ACK), HEADER[:12] + bytes(8) + HEADER[20:]),
+    "ID question": (Message(SENDER._replace(max_value_bytes=0), Kind.ID_QUESTION), HEADER[:36] + bytes(8) + HEADER[44:],),
     "sync window": (
         Message(SENDER._replace(sync_window=SyncWindow(7, 8))),
         HEADER + section(SYNC_WINDOW, struct.pack(">2Q", 7, 8)),
@@ -120,7 +127,7 @@ def test_repeated_sections_are_joined() -> None:
 
 @pytest.mark.parametrize(("flags", "field"), [(b"\x41", "keeps_restraint"), (b"\x81", "incomplete")])
 def test_flags_of_a_node_without_the_map(flags, field) -> None:
-    message = Message(SENDER._replace(**{field: True}), opening=True)
+    message = Message(SENDER._replace(**{field: True}), kind=Kind.OPENING)
     assert codec.decode(b"GC\x01" + flags + HEADER[4:]) == message
     assert codec.encode(message)[3:4] == flags
 

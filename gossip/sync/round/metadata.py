@@ -1,0 +1,142 @@
+"""The metadata in each message (`NodeMeta`): what this node tells its peers about itself, and what it adopts from them.
+
+Here the watermarks, staleness (`gossip.sync.staleness`) and the bootstrap's flags enter the peer protocol.
+"""
+
+from functools import lru_cache
+
+from gossip import __version__
+from gossip.clock import MICROS, UnixMicros
+from gossip.config.settings import Settings
+from gossip.store.store import Store
+from gossip.sync import compat
+from gossip.sync.bootstrap.phases import Bootstrap, Phase
+from gossip.sync.bootstrap.restraint import may_remove
+from gossip.sync.staleness import StalenessGuard
+from gossip.sync.wire.codec import encode
+from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Kind, Message, NodeMeta, SyncResult, check_cluster
+
+PUSH_META_TTL_MICROS = 5 * MICROS
+"""Microseconds for which pushes reuse the same metadata, so that peers need to decode only the entries."""
+
+
+class Metadata:
+    """Makes this node's metadata, and acts on that of its peers. Safe to use from any thread."""
+
+    def __init__(self, store: Store, bootstrap: Bootstrap, settings: Settings) -> None:
+        self.staleness = StalenessGuard(store, bootstrap)
+        self._store = store
+        self._bootstrap = bootstrap
+        self._cluster = settings.cluster_name
+        self._name = settings.my_pod_name
+        self._host = settings.my_pod_ip
+        self._of_last_push: NodeMeta | None = None
+        self._cached_ack = lru_cache(maxsize=16)(self._make_ack)
+
+    # From peers
+
+    def adopt(self, message: Message) -> UnixMicros | None:
+        """Adopts the watermarks of a message's sender, and drops this node's old entries if it is stale.
+
+        Call it before the message is merged. Returns the sender's last sync if the sender is stale; otherwise None.
+        Raises OtherCluster.
+        """
+        store, sender = self._store, message.sender
+        check_cluster(self._cluster, sender.cluster)
+        eviction, gc = compat.eviction_watermark_of(message), compat.gc_watermark_of(sender)
+        if not may_remove(sender):
+            eviction, gc = eviction._replace(until=0), gc._replace(until=0)
+        store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
+        self.staleness.on_message(sender, brings_copy=bool(message.entries) and message.kind is not Kind.PUSH)
+        store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
+        return self.staleness.stale_since(sender)
+
+    @property
+    def resets(self) -> int:
+        """How often this node has dropped its old entries, because it was stale."""
+        return self.staleness.resets
+
+    def on_sync_end(self, result: SyncResult, started: UnixMicros) -> None:
+        """Notes the end of a sync that this node began. `started` is its latest timestamp at the last opening."""
+        lacks_entries = self._store.capacity.is_restrained and result.merged.refused
+        if result.peer and result.is_finished and not lacks_entries:
+            self.staleness.on_in_sync(result.peer, started)
+
+    def on_answered(self, peer: NodeMeta, own: NodeMeta, started: UnixMicros) -> None:
+        """Notes the metadata of a request and of its answer. `started` is the latest timestamp before that was made."""
+        if peer.node_id != own.node_id and peer.fingerprint == own.fingerprint:
+            self.staleness.on_in_sync(peer, started)
+
+    # For peers
+
+    def current(self) -> NodeMeta:
+        """Returns this node's metadata, without the parts that only some messages have."""
+        store, tombstones = self._store, self._store.tombstones
+        # Read first: if this node turns out stale meanwhile, its new history must not go out with its old entries.
+        history, sync_window = self.staleness.history, self.staleness.sync_window()
+        starting = not self._bootstrap.is_ready
+        return NodeMeta(
+            cluster=self._cluster,
+            node_id=store.node_id,
+            time=store.clock.wall(),
+            latest_time=store.clock.latest,
+            fingerprint=store.maintenance.unswept_fingerprint(),
+            max_value_bytes=store.limits.peer_value_bytes,
+            leaving=store.draining,
+            starting=starting,
+            keeps_restraint=starting,
+            incomplete=self._bootstrap.incomplete_reason is not None,
+            history=history,
+            sync_window=sync_window,
+            gc_watermark=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
+            eviction_watermark=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
+        )
+
+    def for_opening(self) -> NodeMeta:
+        """Returns the metadata for the first request of a comparison, which names this node and its version."""
+        return self.current()._replace(name=self._name, version=__version__) if self._name else self.current()
+
+    def for_stale_peer(self) -> NodeMeta:
+        """Returns the metadata from which a stale peer of any release learns that it is stale."""
+        return self.current()._replace(sync_window=self.staleness.sync_window(for_stale_peer=True))
+
+    def for_response(self, own: NodeMeta) -> NodeMeta:
+        """Returns `own`, flagged as joining while this node joins. That reaches a peer that the node's pings don't."""
+        return own._replace(joining=True) if self._bootstrap.phase is Phase.JOINING else own
+
+    def for_ping(self, joining: bool) -> NodeMeta:
+        """Returns the metadata for a ping, which has this node's address."""
+        return self.current()._replace(joining=joining, host=self._host)
+
+    def for_push(self) -> NodeMeta:
+        """Returns the metadata of the last push, unless it is old or has changed in a way that peers must know."""
+        store, own = self._store, self._of_last_push
+        if not (
+            own
+            and 0 <= store.clock.wall() - own.time < PUSH_META_TTL_MICROS
+            and (own.leaving, own.starting) == (store.draining, not self._bootstrap.is_ready)
+            and own.eviction_watermark == (store.cache.watermark, store.cache.legacy_until)
+        ):
+            own = self._of_last_push = self.current()
+        return own
+
+    def ack(self, refused: int) -> Message:
+        """Returns the encoded ack of a push of which this node has refused that many entries."""
+        return self._cached_ack(self._store.draining, self._bootstrap.phase is Phase.COPYING, refused)
+
+    def _make_ack(self, leaving: bool, is_copying: bool, refused: int) -> Message:
+        """Returns an encoded ack. Its clock readings and its fingerprint are 0, so that it can be reused."""
+        sender = NodeMeta(
+            cluster=self._cluster,
+            node_id=self._store.node_id,
+            time=0,
+            latest_time=0,
+            fingerprint=0,
+            max_value_bytes=self._store.limits.peer_value_bytes,
+            leaving=leaving,
+            starting=is_copying,
+            joining=not is_copying,
+        )
+        ack = Message(sender, Kind.ACK, refused=refused, supports_links=True)
+        ack.encoded = encode(ack)
+        return ack
