@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias, TypeVar
 
 from gossip.frontends.connection.memory import Account
+from gossip.net.chunks import join_small
 from gossip.net.limits import COALESCE_BYTES
 
 SHARED_BYTES = 1024
@@ -41,18 +42,8 @@ C = TypeVar("C", bound=Chunk)
 
 
 def coalesce(chunks: Iterable[C]) -> list[C | bytes]:
-    """Joins adjacent small chunks, to save memory and system calls. Large chunks are returned without a copy."""
-    joined: list[C | bytes] = []
-    small: list[bytes] = []
-    for chunk in chunks:
-        if isinstance(chunk, bytes) and len(chunk) < SHARED_BYTES:
-            small.append(chunk)
-            continue
-        if small:
-            joined.append(b"".join(small))
-            small.clear()
-        joined.append(chunk)
-    return [*joined, b"".join(small)] if small else joined
+    """Returns a reply's chunks, with the adjacent ones below `SHARED_BYTES` joined."""
+    return [*join_small(chunks, SHARED_BYTES)]
 
 
 def with_sizes(chunks: Iterable[Chunk]) -> list[tuple[bytes, int]]:

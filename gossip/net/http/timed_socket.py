@@ -11,12 +11,11 @@ import ssl
 import sys
 import threading
 import time
-from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from itertools import accumulate
 
 from gossip.clock import MonotonicSeconds
+from gossip.net.chunks import join_small
 from gossip.net.errors import ClientGone
 from gossip.net.limits import COALESCE_BYTES, RECEIVE_BYTES
 from gossip.net.wake_ups import send_wake_ups
@@ -95,7 +94,7 @@ class TimedSocket:
 
     def send_chunks(self, chunks: Sequence[bytes], deadline: MonotonicSeconds) -> None:
         """Sends all chunks. Small ones share a write, and large ones are not copied."""
-        for data in _join_small(chunks):
+        for data in join_small(chunks, COALESCE_BYTES, max_bytes=COALESCE_BYTES):
             self.send(data, deadline)
 
     def handshake(self, deadline: MonotonicSeconds) -> None:
@@ -147,13 +146,3 @@ def _awaited(error: OSError, event: int) -> int:
     if isinstance(error, ssl.SSLError):
         return _READ if isinstance(error, ssl.SSLWantReadError) else _WRITE
     return event
-
-
-def _join_small(chunks: Sequence[bytes]) -> Iterator[bytes]:
-    """Joins neighbouring small chunks into socket writes of up to `COALESCE_BYTES`."""
-    offsets = list(accumulate(map(len, chunks), initial=0))
-    start = 0
-    while start < len(chunks):
-        end = max(start + 1, bisect_right(offsets, offsets[start] + COALESCE_BYTES) - 1)
-        yield chunks[start] if end == start + 1 else b"".join(chunks[start:end])
-        start = end

@@ -9,11 +9,11 @@ from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.client import HTTPMessage
-from itertools import groupby
 from typing import NamedTuple
 from urllib.request import BaseHandler, OpenerDirector, Request
 
 from gossip.bounded import BoundedDict
+from gossip.net.chunks import join_small
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.security.signing import Challenge, NonceSequence, SignatureError, Signer
@@ -145,7 +145,7 @@ class Transport(BaseHandler):
         length = sum(map(len, body))
         head, challenge = self._encode_head(address, body, length, bool(compressed), nonces)
         self._metrics.bytes_sent.add(length)
-        return [head + body[0]] if push.encoded else _join_small([head, *body]), challenge
+        return [head + body[0]] if push.encoded else [*join_small([head, *body], RECEIVE_BYTES)], challenge
 
     def _encode_head(
         self, address: Address, body: list[bytes], length: int, is_compressed: bool, nonces: NonceSequence | None
@@ -182,12 +182,3 @@ class Transport(BaseHandler):
             return decompress(body, self.max_message_bytes) if head.coding == CONTENT_ENCODING else body
         except (SignatureError, DecompressionError) as error:
             raise error_fault(address, error) from None
-
-
-def _join_small(chunks: list[bytes]) -> list[bytes]:
-    """Joins adjacent small chunks, to save system calls. Large chunks are not copied, and empty ones are left out."""
-    joined: list[bytes] = []
-    for is_large, run in groupby(filter(None, chunks), key=lambda chunk: len(chunk) >= RECEIVE_BYTES):
-        adjacent = [*run]
-        joined += adjacent if is_large else [b"".join(adjacent)]
-    return joined

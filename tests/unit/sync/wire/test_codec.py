@@ -79,7 +79,10 @@ ENCODED = {
         b"GC\x01\x02" + HEADER[4:] + section(RELAY_TO, bytes(24)),
     ),
     "ack": (Message(SENDER._replace(time=0), Kind.ACK), HEADER[:12] + bytes(8) + HEADER[20:]),
-    "ID question": (Message(SENDER._replace(max_value_bytes=0), Kind.ID_QUESTION), HEADER[:36] + bytes(8) + HEADER[44:],),
+    "ID question": (
+        Message(SENDER._replace(max_value_bytes=0), Kind.ID_QUESTION),
+        HEADER[:36] + bytes(8) + HEADER[44:],
+    ),
     "sync window": (
         Message(SENDER._replace(sync_window=SyncWindow(7, 8))),
         HEADER + section(SYNC_WINDOW, struct.pack(">2Q", 7, 8)),
