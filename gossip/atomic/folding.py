@@ -1,7 +1,7 @@
 """Folds counters: replaces the shards that former nodes have left behind by the counter's total.
 
 Each process increments a shard of its own (`gossip.store.counters.pn_counter`), so a lasting counter would grow with
-each replaced pod. A *fold* is an atomic command that writes the total as the plain entry, which supersedes all shards.
+each replaced pod. A fold runs as an atomic command, and its plain entry supersedes all shards.
 
 A node that lacks this entry adds to superseded shards, and these increments are lost. So a fold needs the *consent* of
 each node, which is part of its vote. A node consents if all of these hold; nodes of releases up to 0.7 never do:

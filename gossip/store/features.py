@@ -189,12 +189,12 @@ class FeatureHooks(Hooks):
         old = self._table.find(key)
         if is_premature_tombstone(tombstone, old, now) or self._tombstones.is_collectable(tombstone, now):
             return True
-        # A node may have shed the peer's tombstone, and then begun a counter on the key. That counter's anchor has a
+        # A node may have purged the peer's tombstone, and then begun a counter on the key. That counter's anchor has a
         # fixed timestamp in 2020 (`REVISED_SEED_TIME`). So the tombstone would win and delete the counter, although the
         # counter began after the delete.
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
-        return self._tombstones.is_shed_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
+        return self._tombstones.is_purged_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
 
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
         if entry.attributes != old.attributes and _records_shadowed_expiry(key, old):

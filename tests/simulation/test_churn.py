@@ -15,7 +15,7 @@ from tests.support.releases import check_out
 from tests.support.simulator.world import World
 
 SMALL = StoreLimits(store_bytes=64_000)
-"""Limits with capacity for 1,000 entries. The tombstones of the latest 62 deletes are never shed."""
+"""Limits with capacity for 1,000 entries. The tombstones of the latest 62 deletes are never purged."""
 SESSIONS = [b"session %d" % number for number in range(100)]
 
 Churn = Callable[[Store, bytes], None]
@@ -117,7 +117,7 @@ def test_node_that_was_briefly_disconnected_during_churn_is_not_stale() -> None:
     assert all(node.store.get(b"only copy") for node in world.nodes)
 
 
-def test_delete_that_was_shed_does_not_return_with_a_node_that_was_disconnected_for_minutes() -> None:
+def test_delete_that_was_purged_does_not_return_with_a_node_that_was_disconnected_for_minutes() -> None:
     world = make_world()
     world.run(70)
     world.network.split([2])

@@ -71,7 +71,7 @@ def read_batches(server: Server, max_value_bytes: int, skipped: Skipped) -> Iter
                 lines, size = [], 0
             lines.append(line)
             size += len(line)
-        # A page's records are not held back for a full batch: they would get stale while other keys are skipped.
+        # A page's records are not held back for a full batch: they would be outdated while other keys are skipped.
         yield Batch(1, b"".join(lines))
 
 

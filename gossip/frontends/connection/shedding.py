@@ -46,6 +46,6 @@ class Shedding:
             count = min(self.errors_owed, _ERRORS_PER_BATCH)
             self.errors_owed -= count
             if not self.errors_owed:
-                self._states.on_commands(Event.CATCH_UP)
+                self._states.on_commands(Event.RESUME)
             self._replies.add((self._error * count,))
             self._flow.send()

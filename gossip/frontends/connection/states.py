@@ -47,7 +47,7 @@ class Event(IntEnum):
     """All input is processed, and all replies are sent."""
     STALL = auto()
     """The client has read nothing for too long, although its queue of replies is full."""
-    CATCH_UP = auto()
+    RESUME = auto()
     """The errors for all commands that were shed are on their way to the client."""
     END = auto()
     """The client has quit, its input can't be parsed, or the server gives up on it."""
@@ -71,7 +71,7 @@ IDLE, SERVING, SHEDDING, CLOSING, EMPTY, BUFFERED, DRAINING, ENDED, ON_LOOP, ON_
 TRANSITIONS: dict[State, dict[Event, State]] = {
     IDLE: {Event.WORK: SERVING, Event.END: CLOSING},
     SERVING: {Event.DONE: IDLE, Event.STALL: SHEDDING, Event.END: CLOSING},
-    SHEDDING: {Event.DONE: IDLE, Event.CATCH_UP: SERVING, Event.END: CLOSING},
+    SHEDDING: {Event.DONE: IDLE, Event.RESUME: SERVING, Event.END: CLOSING},
     # The command that ends a connection may be on the fast path, or run just before a stall is noticed.
     CLOSING: {Event.WORK: CLOSING, Event.STALL: CLOSING, Event.END: CLOSING},
     EMPTY: {Event.DATA: BUFFERED, Event.EOF: ENDED},

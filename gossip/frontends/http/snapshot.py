@@ -69,9 +69,9 @@ class Snapshot:
             self.awaits_index = False
             for key in self._keyspace.sorted_keys(name, b"", SLICE_KEYS) if is_prefix else (name,):
                 yield self._event(key, None)
-        yield from self._catch_up()
+        yield from self._changed_meanwhile()
 
-    def _catch_up(self) -> Iterator[bytes]:
+    def _changed_meanwhile(self) -> Iterator[bytes]:
         """Yields the changed keys in rounds, until the change log has all changes since a round began."""
         while True:
             number, changed = self._changes.take_tracked(self._tracker)

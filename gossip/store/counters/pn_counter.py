@@ -28,10 +28,10 @@ Invariants:
   the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
   entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
   shard.
-- Folds: a *fold* writes a counter's total as its plain entry, with the origin `FOLD_ORIGIN` (see
-  `gossip.atomic.folding`). The shards that a fold supersedes leave no tombstones, which would pile up with each
-  replaced pod. All nodes have taken part in the fold, and the plain entry supersedes a late copy of a shard as well.
-  A node that learns of a fold from before its own start adds its shard's amount again.
+- Folds: the plain entry of a fold has the origin `FOLD_ORIGIN` (see `gossip.atomic.folding`). The shards that a fold
+  supersedes leave no tombstones, which would pile up with each replaced pod. All nodes have taken part in the fold, and
+  the plain entry supersedes a late copy of a shard as well. A node that learns of a fold from before its own start adds
+  its shard's amount again.
 
 To add a type of counter, add its type tag and a line to `COMBINE`. The function also combines a node's increment with
 that node's shard, so the order must not matter. A plain value that is not an integer counts as 0.

@@ -4,7 +4,7 @@ Invariants:
 
 - Only live values count: tombstones and pub/sub's internal entries never cause a write to be refused.
 - Evict after the write: a write is refused only if values that can't be evicted leave no space for it. Cache entries
-  are evicted, and tombstones are shed, once the write is stored. A restrained store defers both, within
+  are evicted, and tombstones are purged, once the write is stored. A restrained store defers both, within
   `PEER_ALLOWANCE`.
 - Freeing room always works: a delete, a TTL change, and a write that enlarges no value are allowed although
   their attributes may take a few more bytes. This can't add up, because a key's attributes have a bounded size.
@@ -35,7 +35,7 @@ COUNTER_OVERHEAD = 110
 """Bytes of memory that a counter takes in addition to the entries of its shards."""
 
 TOMBSTONE_ALLOWANCE = 1.5
-"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are shed."""
+"""Values and tombstones may take this multiple of the store's limits. Beyond it, tombstones are purged."""
 
 
 class Capacity:
@@ -55,7 +55,7 @@ class Capacity:
         self._counter_keys = counter_keys
         self._extension = extension
         self.max_memory = table.limits.memory_bytes
-        """Bytes of estimated memory above which cache entries are evicted and tombstones are shed."""
+        """Bytes of estimated memory above which cache entries are evicted and tombstones are purged."""
         self._checked_threads: set[int] = set()
         """IDs of the threads inside `checked_once`, whose writes skip the capacity check."""
         self.is_restrained = False

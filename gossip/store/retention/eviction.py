@@ -13,7 +13,7 @@ Invariants:
 - Short delays: a change evicts about as much as it has added, up to a limit. The store is then *overfull* until the
   sweeper, or the writer of the next large value, calls `make_room`.
 - Promotion: an entry's last use is its write, or a later time in its attributes. Only the node that served a read knows
-  of the read (see `gossip.store.retention.lru_index`). When the entry nears eviction, that node *promotes* it: it sets
+  of the read (see `gossip.store.retention.lru_index`). When the entry nears eviction, that node promotes it: it sets
   the last use to the time of the read, keeps the timestamp, and replicates the entry. So a hot key costs about two
   messages each time the cache turns over, not one per read.
 - Tags go last: a tag (`gossip.store.retention.census`) is promoted as if it had just been read.
@@ -186,9 +186,9 @@ class LruEvictor:
             if fill >= 1 and self._must_evict():
                 self.is_overfull = True
                 if not table.fits(1, 1, MAX_OVERFILL):  # otherwise the tombstones may fit again once the values do
-                    self._expiry.shed_tombstones()
+                    self._expiry.purge_tombstones()
                 return
-        self.is_overfull = not self._expiry.shed_tombstones()
+        self.is_overfull = not self._expiry.purge_tombstones()
 
     def make_room(self, seconds: float = math.inf) -> None:
         """Does what `enforce_limits` has left undone, for up to `seconds`. Takes the lock itself, in batches."""

@@ -18,8 +18,8 @@ from gossip.store.retention.time_index import ExpiryQueue
 from gossip.store.retention.tombstones import Pool, Tombstones, encode_watermark
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
-MAX_SHED_BATCHES = 2
-"""The most batches of tombstones that a change sheds. That is more than one batch of changes can add."""
+MAX_PURGE_BATCHES = 2
+"""The most batches of tombstones that a change purges. That is more than one batch of changes can add."""
 
 
 class Expiry:
@@ -61,10 +61,10 @@ class Expiry:
         return self.queue.is_due(now) or self.tombstones.is_due(now)
 
     def remove_due(self, now: UnixMicros) -> None:
-        """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of shed tombstones."""
+        """Expires one batch of values, or drops one batch of old tombstones. Also drops a batch of purged ones."""
         keys = self.queue.take(now, LOCK_BATCH_SIZE)
         self.expire(keys or self.tombstones.take(now, LOCK_BATCH_SIZE), now)
-        self._drop_shed()
+        self._drop_purged()
 
     def expire_early(self) -> bool:
         """Frees one batch of expired values now, ahead of the background expiry. Returns whether there were any."""
@@ -113,8 +113,8 @@ class Expiry:
         """Raises the GC watermark if it is due, unless the store is restrained. Returns whether it rose."""
         return not self._capacity.is_restrained and self.tombstones.advance_gc_watermark(now)
 
-    def shed_tombstones(self) -> bool:
-        """Sheds some of the oldest tombstones if they don't fit into the store, down to each pool's minimum.
+    def purge_tombstones(self) -> bool:
+        """Purges some of the oldest tombstones if they don't fit into the store, down to each pool's minimum.
 
         Returns False if more must go. Takes the lock itself.
         """
@@ -123,13 +123,13 @@ class Expiry:
         batches = 0
         for pool in self.tombstones.pools:
             while pool.exceeds_minimum() and not self._capacity.tombstones_fit():
-                if batches == MAX_SHED_BATCHES:
+                if batches == MAX_PURGE_BATCHES:
                     return False
                 batches += 1
                 with self._table.lock:
-                    if not self._drop_shed() and not self._raise_watermark(pool):
+                    if not self._drop_purged() and not self._raise_watermark(pool):
                         break
-                    self._drop_shed()
+                    self._drop_purged()
         return True
 
     def _raise_watermark(self, pool: Pool) -> bool:
@@ -148,11 +148,11 @@ class Expiry:
         table.write(pool.watermark_key, value=None, attributes=encode_watermark(watermark))
         return True
 
-    def _drop_shed(self) -> bool:
-        """Drops a batch of shed tombstones from each pool. Returns False if there were none."""
+    def _drop_purged(self) -> bool:
+        """Drops a batch of purged tombstones from each pool. Returns False if there were none."""
         table, has_found = self._table, False
         for pool in self.tombstones.pools:
-            if not pool.has_shed:
+            if not pool.has_purged:
                 continue
             for key, old in table.find_all(pool.by_age.until(pool.watermark, LOCK_BATCH_SIZE)):
                 has_found = True
@@ -163,14 +163,14 @@ class Expiry:
         return has_found
 
     def may_drop(self, key: bytes, tombstone: Entry, now: UnixMicros) -> bool:
-        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or by shedding."""
+        """Returns whether the tombstone is due to be dropped at the time `now`, by tombstone GC or by purging."""
         if self.tombstones.is_collectable(tombstone, now):
             return True
         pool = self.tombstones.pool_of(key, tombstone)
         return absent_since(tombstone) <= pool.watermark and not self._is_spared(pool, tombstone)
 
     def _is_spared(self, pool: Pool, tombstone: Entry) -> bool:
-        """Returns whether a tombstone that a peer has shed stays here: this node made the delete, and the peer may
+        """Returns whether a tombstone that a peer has purged stays here: this node made the delete, and the peer may
         never have seen it."""
         # A tombstone is exempt only once: its age is then reset by giving it an expiry, which this check sees.
         if pool is not self.tombstones.deletes or not self._is_unsynced(tombstone) or expiry_of(tombstone.attributes):

@@ -1,6 +1,6 @@
 """Keeps a key's old entry, which one node has discarded but a peer still has, from resetting a new counter on that key.
 
-A node *discards* entries without a trace: by a flush, by eviction, by expiry, by tombstone GC and by shedding. If it
+A node *discards* entries without a trace: by a flush, by eviction, by expiry, by tombstone GC and by purging. If it
 has discarded a key's plain entry and then increments the key, its shard has no base. A peer may still have the entry,
 because the peer has not swept yet, has a slower clock, or saw the value expire before it learned of the flush. At that
 peer, the entry would supersede the shard (see `gossip.store.counters.pn_counter`), and the increments would be lost.

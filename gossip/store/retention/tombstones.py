@@ -13,16 +13,16 @@ Invariants:
 - Legacy peers: nodes of release 0.2.0 drop tombstones only after their lifetime. After a partition, such a node would
   bring back keys whose tombstones the others have dropped early. So for one lifetime after contact with such a node, no
   node drops tombstones early, unless they take half of the store.
-- Shedding: tombstones never displace values. If the store can't hold both, it *sheds* tombstones of any age: first the
-  oldest *leftovers* of expired and evicted keys, then the oldest deletes. Each of these two pools has a minimum that is
-  never shed, so expiring keys can't displace the latest deletes.
-- Replicated shedding: each pool has a watermark up to which it is shed. That watermark replicates as an entry, and not
+- Purging: tombstones never displace values. If the store can't hold both, it purges tombstones of any age: first the
+  oldest leftovers, then the oldest deletes. Each of these two pools has a minimum that is never purged, so expiring
+  keys can't displace the latest deletes.
+- Replicated purging: each pool has a watermark up to which it is purged. That watermark replicates as an entry, and not
   as the GC watermark, for two reasons: releases up to 0.5.0 accept no GC watermark later than five minutes before the
   present, and nodes use it to decide whether they were out of sync for so long that they missed deletes. The GC
   watermark follows five minutes later, and those releases then drop the same tombstones.
-- Shed tombstones still delete: a shed tombstone that a peer sends is merged, so it deletes an older value, and is then
-  dropped again. But a shed tombstone doesn't delete increments that a node made on the key after it had shed that
-  tombstone (see `gossip.store.retention.restart_guard`).
+- Purged tombstones still delete: a purged tombstone that a peer sends is merged, so it deletes an older value, and is
+  then dropped again. But it doesn't delete increments that a node made on the key after it had purged that tombstone
+  (see `gossip.store.retention.restart_guard`).
 
 `gossip.sync.staleness` detects a node that has missed a delete whose tombstone the others have dropped.
 """
@@ -53,13 +53,13 @@ to get the watermark."""
 
 
 class Pool:
-    """One pool of tombstones, either deletes or leftovers. A full store sheds the oldest first."""
+    """One pool of tombstones, either deletes or leftovers. A full store purges the oldest first."""
 
     def __init__(self, watermark_key: bytes, limits: StoreLimits, quota: int) -> None:
         self.watermark_key = watermark_key
         """The internal key of the entry that replicates `watermark`."""
         self.watermark: UnixMicros = 0
-        """The pool's tombstones are shed if their key was deleted or expired at or before this time."""
+        """The pool's tombstones are purged if their key was deleted or expired at or before this time."""
         self.count = 0
         self.size = 0
         """Bytes of the keys and attributes of the pool's tombstones."""
@@ -83,13 +83,13 @@ class Pool:
         """Takes `watermark` from the entry that is stored under `watermark_key`; 0 if there is none."""
         self.watermark = max(0, min(expiry_of(entry.attributes) - WATERMARK_MICROS, entry.stamp)) if entry else 0
 
-    def exceeds_minimum(self, shed_count: int = 0, shed_size: int = 0) -> bool:
-        """Returns whether the pool would exceed its minimum without `shed_count` tombstones of `shed_size` bytes."""
-        return self.count - shed_count > self._min_count or self.size - shed_size > self._min_size
+    def exceeds_minimum(self, purged_count: int = 0, purged_size: int = 0) -> bool:
+        """Returns whether the pool exceeds its minimum without `purged_count` tombstones of `purged_size` bytes."""
+        return self.count - purged_count > self._min_count or self.size - purged_size > self._min_size
 
     @property
-    def has_shed(self) -> bool:
-        """Whether shed tombstones may still be stored. Needs no lock."""
+    def has_purged(self) -> bool:
+        """Whether purged tombstones may still be stored. Needs no lock."""
         return self.by_age.has_until(self.watermark)
 
 
@@ -118,7 +118,7 @@ class Tombstones:
         self.lifetime = limits.tombstone_micros
         """Microseconds for which a tombstone is kept, unless tombstones exceed their quota."""
         self.min_lifetime = min(limits.min_tombstone_micros, self.lifetime)
-        """Microseconds for which a tombstone is kept even if tombstones exceed their quota, unless it is shed."""
+        """Microseconds for which a tombstone is kept even if tombstones exceed their quota, unless it is purged."""
         self._max_count, self._max_size = limits.entries // TOMBSTONE_QUOTA, limits.store_bytes // TOMBSTONE_QUOTA
         self.count = 0
         self.size = 0
@@ -134,7 +134,7 @@ class Tombstones:
         """The pool of tombstones that expiry and eviction left, and of those of internal keys, such as shards."""
         self.deletes = Pool(b"\0-deletes", limits, TOMBSTONE_QUOTA)
         self.pools = self.leftovers, self.deletes
-        """Both pools, in the order in which a full store sheds them."""
+        """Both pools, in the order in which a full store purges them."""
         self._by_watermark_key = {pool.watermark_key: pool for pool in self.pools}
         self._by_need = ExpiryQueue()
         """The keys of tombstones whose earlier values all had a TTL, ordered by when the last of these values would
@@ -179,15 +179,15 @@ class Tombstones:
         """Returns the pool that a tombstone belongs to."""
         return self.deletes if _is_delete(key, tombstone) else self.leftovers
 
-    def is_shed_leftover(self, key: bytes, tombstone: Entry) -> bool:
-        """Returns whether the tombstone is a leftover up to its pool's watermark, which peers may have shed."""
+    def is_purged_leftover(self, key: bytes, tombstone: Entry) -> bool:
+        """Returns whether the tombstone is a leftover up to its pool's watermark, which peers may have purged."""
         return absent_since(tombstone) <= self.leftovers.watermark and not _is_delete(key, tombstone)
 
     def is_due(self, now: UnixMicros) -> bool:
-        """Returns whether there may be tombstones to drop, by GC or by shedding. Needs no lock."""
+        """Returns whether there may be tombstones to drop, by GC or by purging. Needs no lock."""
         oldest = self._collect_until(now)
         for pool in self.pools:
-            if pool.by_age.is_due(oldest) or pool.has_shed:
+            if pool.by_age.is_due(oldest) or pool.has_purged:
                 return True
         return now >= self.legacy_until and self._by_need.is_due(now)
 
@@ -211,9 +211,9 @@ class Tombstones:
         It rises towards the higher of the pools' watermarks. Otherwise, if tombstones exceed their quota, it rises to
         the whole second that covers the oldest one. It always stays `min_lifetime` behind `now`.
         """
-        shed_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
-        if shed_until > self.gc_watermark:
-            self.gc_watermark = shed_until
+        purged_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
+        if purged_until > self.gc_watermark:
+            self.gc_watermark = purged_until
             return True
         factor = LEGACY_FACTOR if now < self.legacy_until else 1
         if self.count <= self._max_count * factor and self.size <= self._max_size * factor:

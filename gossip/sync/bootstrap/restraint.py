@@ -1,6 +1,6 @@
 """A node that lacks the map removes nothing from the nodes that have it, and is nobody's proof that there is none.
 
-Nodes of earlier releases adopt all that they get. So the sender keeps the rule: while it copies, it is *restrained*. It
+Nodes of earlier releases adopt all that they get. So the sender keeps the rule: while it copies, it is restrained. It
 evicts nothing and raises no watermark, but stores up to `PEER_ALLOWANCE` times its limits, and refuses the rest.
 
 | a peer adopts | which can remove | a restrained node sends | from a copying node up to 0.9 |

@@ -3,7 +3,7 @@
 Invariants:
 
 - FIFO: pushes are pipelined, and the peer merges and acks them in order.
-- Coalescing: pushes that queue up for a slow peer are joined into one message, so that the peer catches up.
+- Coalescing: pushes that queue up for a slow peer are joined into one message, which it merges faster.
 - No blocking: a link only does what its socket allows now. `gossip.sync.push.links` polls the sockets, and reconnects.
 - A push that was sent but not acked stays on the link, so that it can be sent again after a reconnect.
 - No copies: a push without a cached encoding is sent from the values that it refers to.

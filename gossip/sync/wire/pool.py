@@ -1,6 +1,6 @@
 """A pool of blocking HTTP connections to peers, for gossip rounds and probes. Pushes use other connections.
 
-- Stale connections: a pooled connection may have ended, for example because the peer has restarted. If it ends without
+- Ended connections: a pooled connection may have ended, for example because the peer has restarted. If it ends without
   a response, the caller sends the request again on a new one. Receiving an entry twice does no harm.
 - Few and short-lived: a peer closes idle connections after 5 s, so the pool closes them sooner. It reuses a connection
   for 10 s at most, so that a renewed certificate takes effect, and another node is reached if several share an address.

@@ -25,7 +25,7 @@ from gossip.store.entries.entry import Entry, write_of
 from gossip.store.store import Store
 
 PAGE_BYTES = 64 * 1024
-"""Maximum bytes of events in one chunk for a watcher that is catching up. A single event may be larger."""
+"""Maximum bytes of events in one chunk for a watcher that lags. A single event may be larger."""
 
 _PAGE_CHANGES = 500
 _CACHED_PAGES = 128

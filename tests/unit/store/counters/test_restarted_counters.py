@@ -60,8 +60,8 @@ def test_node_that_missed_the_first_ttl_does_not_bring_a_flushed_counter_back() 
     assert stores.states() == {None}
 
 
-def shed_after_two_windows() -> Stores:
-    """Returns stores that all hold the tombstone of a counter's second window, which only the first store has shed."""
+def purged_after_two_windows() -> Stores:
+    """Returns stores that all hold the tombstone of a counter's second window, which only the first has purged."""
     stores = Stores()
     for start in (0, 10):
         stores.run_in_turn(INCR, ("EXPIRE", start + 5))
@@ -73,8 +73,8 @@ def shed_after_two_windows() -> Stores:
     return stores
 
 
-def test_shed_tombstone_that_is_still_stored_does_not_reset_the_next_window() -> None:
-    stores = shed_after_two_windows()
+def test_purged_tombstone_that_is_still_stored_does_not_reset_the_next_window() -> None:
+    stores = purged_after_two_windows()
     run(stores.a, INCR, ("EXPIRE", 30))
     for other in (stores.b, stores.c):
         other.merge(stores.a.get_all_stored([stores.a.tombstones.leftovers.watermark_key]))
@@ -83,8 +83,8 @@ def test_shed_tombstone_that_is_still_stored_does_not_reset_the_next_window() ->
     assert stores.states() == {(b"1", 30)}
 
 
-def test_shed_tombstone_of_a_peer_does_not_reset_the_next_window() -> None:
-    stores = shed_after_two_windows()
+def test_purged_tombstone_of_a_peer_does_not_reset_the_next_window() -> None:
+    stores = purged_after_two_windows()
     run(stores.a, INCR, ("EXPIRE", 30))
     push(stores.b, stores.a)
     for other in (stores.b, stores.c):
@@ -94,7 +94,7 @@ def test_shed_tombstone_of_a_peer_does_not_reset_the_next_window() -> None:
 
 
 @pytest.mark.parametrize("peer_sends_first", [False, True])
-def test_shed_tombstone_does_not_reset_the_next_window_of_a_protected_counter(peer_sends_first: bool) -> None:
+def test_purged_tombstone_does_not_reset_the_next_window_of_a_protected_counter(peer_sends_first: bool) -> None:
     """Its anchor has no last use, and its tombstone is in the pool of deletes."""
     stores = Stores()
 
@@ -170,8 +170,8 @@ def collected(stores: Stores) -> None:
     stores.a.remove_expired()
 
 
-def shed_delete(stores: Stores) -> None:
-    """All stores know that the tombstone of a delete is shed, but only the first one has dropped it."""
+def purged_delete(stores: Stores) -> None:
+    """All stores know that the tombstone of a delete is purged, but only the first one has dropped it."""
     run(stores.a, ("SET", 7), DEL)
     stores.converge()
     stores.move_to(10)
@@ -185,7 +185,7 @@ def shed_delete(stores: Stores) -> None:
 @pytest.mark.parametrize("peer_sends_first", [False, True])
 @pytest.mark.parametrize(
     "discard",
-    [expired_then_flushed, flushed_then_expired, flushed_before_arrival, evicted, expired, collected, shed_delete],
+    [expired_then_flushed, flushed_then_expired, flushed_before_arrival, evicted, expired, collected, purged_delete],
 )
 def test_entry_that_only_peers_still_have_does_not_reset_a_new_counter(discard, peer_sends_first, expiry) -> None:
     stores = Stores()
