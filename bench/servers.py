@@ -19,6 +19,7 @@ from bench.load import Connection
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import server_process
+from tests.support.releases import RELEASES
 from tests.support.resp import connected
 
 SETTLE_SECONDS = 120
@@ -156,14 +157,25 @@ def clusters_of(roots: Sequence[Path], size: int, *flags: str, **options: bool) 
 
 
 def find_code(version: str, scratch: Path) -> Path:
-    """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the git revision."""
+    """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the code.
+
+    `version` may be a git revision, or a release such as `0.11.0`, which needs no tag.
+    """
     if (Path(version) / "gossipcar.py").is_file():
         return Path(version).resolve()
-    command = ["git", "-C", str(ROOT), "archive", version, "gossipcar.py", "gossip"]
+    command = [
+        "git",
+        "-C",
+        str(ROOT),
+        "archive",
+        RELEASES.get(version.removeprefix("v"), version),
+        "gossipcar.py",
+        "gossip",
+    ]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
         reason = archive.stderr.decode().strip()
-        raise SystemExit(f"{version!r} is neither a folder with gossipcar.py nor a git revision ({reason})")
+        raise SystemExit(f"{version!r} is no folder with gossipcar.py, no release and no git revision ({reason})")
     subprocess.run(["tar", "-x", "-C", str(scratch)], input=archive.stdout, check=True)
     return scratch
 

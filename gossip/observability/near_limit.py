@@ -100,9 +100,3 @@ def log_new_uses() -> None:
         if use.key_prefix:
             fields["key_prefix"] = use.key_prefix.decode(errors="replace")
         log.warning("near a limit", extra={**fields, "remedy": limit.remedy})
-
-
-def forget() -> None:
-    """Forgets all reported uses, for a process that runs one node after another, as tests do."""
-    _latest.clear()
-    _unlogged.clear()

@@ -48,11 +48,6 @@ def keys_of_leaves(keys: Iterable[bytes], first: int, stop: int) -> list[bytes]:
     return [key for key in keys if first <= crc32(key) >> LEAF_SHIFT < stop]
 
 
-def leaf_of(key: bytes) -> int:
-    """Returns the number of the Merkle leaf that holds the key, counting all subtrees level by level from the root."""
-    return FIRST_LEAF + leaf_index(key)
-
-
 def is_leaf(subtree: int) -> bool:
     """Returns whether the subtree with this number is a leaf."""
     return subtree >= FIRST_LEAF

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from bench import atomic, compare
+from bench import atomic, compare, servers
 from bench.__main__ import SUBCOMMANDS
 from bench.rivals.installation import missing_packages
 from tests.support.netns.network import namespaces_or_skip
@@ -159,3 +159,8 @@ def test_network_compares_each_request_with_redis():
         "a session's `GET` and `SET`",
         "`INCR`",
     ]
+
+
+@pytest.mark.parametrize("name", ["0.11.0", "v0.11.0"])
+def test_release_is_found_without_a_tag(name, tmp_path):
+    assert '__version__ = "0.11.0"' in (servers.find_code(name, tmp_path) / "gossip" / "__init__.py").read_text()

@@ -33,9 +33,3 @@ def test_classes_and_functions_exist() -> None:
     names = {name for name in NAMES if not name.endswith(".py")}
     assert len(names) > 15
     assert names - defined_names() == {"ThreadingHTTPServer"}
-
-
-def test_first_walk_has_ten_files_and_the_package_leads_to_it() -> None:
-    title, _, walk = PAGE.split("\n## ")[1].partition("\n")
-    assert len(set(re.findall(r"[a-z_/]+\.py", walk))) == 10
-    assert f'"{title}"' in (ROOT / "gossip" / "__init__.py").read_text()

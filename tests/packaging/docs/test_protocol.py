@@ -6,7 +6,7 @@ from gossip.clock import HybridClock
 from gossip.parsing.address import Address
 from gossip.security.signing import Signer
 from gossip.store.entries.entry import Entry
-from gossip.store.merkle import fingerprint, leaf_of
+from gossip.store.merkle import FIRST_LEAF, fingerprint, leaf_index
 from gossip.store.store import Store
 from gossip.sync.push.broadcast import ring_positions
 from gossip.sync.wire import codec
@@ -57,7 +57,7 @@ def test_example_delta_is_right() -> None:
 
 def test_example_hashes_are_right() -> None:
     tombstone = ENTRY._replace(value=None)
-    assert f"`{fingerprint(b'greeting', ENTRY):016x}` and its leaf is {leaf_of(b'greeting')}" in PAGE
+    assert f"`{fingerprint(b'greeting', ENTRY):016x}` and its leaf is {FIRST_LEAF + leaf_index(b'greeting')}" in PAGE
     assert f"fingerprint `{fingerprint(b'greeting', tombstone):016x}`" in PAGE.replace("\n", " ")
     assert f"is at position {ring_positions(1, [Address('10.0.0.1', 46747)])[0]}" in PAGE
 

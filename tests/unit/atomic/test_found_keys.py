@@ -213,11 +213,11 @@ def test_random_choice_repeats_in_each_run_of_a_script_but_not_in_each_call(choi
     assert len({*choices}) > 1
 
 
-def test_command_whose_found_key_is_busy_elsewhere_gives_up_its_keys_while_it_waits():
+def test_command_whose_found_key_is_busy_elsewhere_gives_up_its_keys_while_it_waits(monkeypatch):
+    monkeypatch.setattr(executor, "RESERVE_SECONDS", ENDLESS)
     cluster = Cluster(3)
     cluster.hold(b"found", nodes=[cluster.last])
     pending = cluster.first.executor().run(lambda draft: draft.add(b"found", 1), [b"own"], ATOMIC)
-    pending.job.timeout_seconds = ENDLESS
     pending.start()
     wait_until(lambda: "found own" in cluster.reserved)
     assert cluster.last.run_atomic([b"own"], lambda draft: draft.add(b"own", 5)) == 5

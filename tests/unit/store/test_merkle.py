@@ -13,16 +13,16 @@ from gossip.store.merkle import (
     children,
     fingerprint,
     is_leaf,
+    leaf_index,
     leaf_indexes,
-    leaf_of,
 )
 
 LAST_LEAF = FIRST_LEAF + 65_535
 
 
 def test_upper_half_of_the_crc_gives_the_leaf() -> None:
-    assert leaf_of(b"a") == 4_369 + 0xE8B7  # CRC-32 of "a" is E8B7BE43
-    assert leaf_of(b"") == 4_369
+    assert leaf_index(b"a") == 0xE8B7  # CRC-32 of "a" is E8B7BE43
+    assert leaf_index(b"") == 0
 
 
 def test_subtrees_are_numbered_as_in_a_heap() -> None:

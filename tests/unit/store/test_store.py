@@ -14,7 +14,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.keys.key_index import KeyIndex
 from gossip.store.merge import MergeResult
-from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_of
+from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_index
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
@@ -264,7 +264,7 @@ def test_items_of_a_subtree() -> None:
     store = make_store()
     for number in range(200):
         store.put(b"%d" % number, b"")
-    part = leaf_of(b"7")
+    part = FIRST_LEAF + leaf_index(b"7")
     assert [key for key, _ in store.items(part)] == [b"7"]
 
 
@@ -273,9 +273,7 @@ def test_items_can_begin_anywhere(first):
     store = make_store()
     for number in range(200):
         store.put(b"%d" % number, b"")
-    in_order = sorted(
-        (b"%d" % number for number in range(200)), key=lambda key: (leaf_of(key) - FIRST_LEAF - first) % LEAVES
-    )
+    in_order = sorted((b"%d" % number for number in range(200)), key=lambda key: (leaf_index(key) - first) % LEAVES)
     assert [key for key, _ in store.items(ROOT, first)] == in_order
 
 

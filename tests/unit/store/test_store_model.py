@@ -10,7 +10,7 @@ from gossip.clock import HybridClock
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.merge import newest
-from gossip.store.merkle import FANOUT, ROOT, children, fingerprint, is_leaf, leaf_of
+from gossip.store.merkle import FANOUT, FIRST_LEAF, ROOT, children, fingerprint, is_leaf, leaf_index
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from tests.unit.strategies import Items
@@ -35,7 +35,7 @@ class StoreMachine(RuleBasedStateMachine):
         super().__init__()
         self.wall = START
         self.store = Store(ORIGIN, HybridClock(lambda: self.wall), LIMITS)
-        self.store.expiry.shed_tombstones = lambda: None  # the model has no tombstone GC
+        self.store.expiry.purge_tombstones = lambda: None  # the model has no tombstone GC
         self.model: dict[bytes, Entry] = {}
         self.latest = 0
         self.draining = False
@@ -150,7 +150,7 @@ class StoreMachine(RuleBasedStateMachine):
     def the_digest_is_what_one_made_from_scratch_would_be(self) -> None:
         parts: dict[int, int] = defaultdict(int)
         for key, entry in self.model.items():
-            part = leaf_of(key)
+            part = FIRST_LEAF + leaf_index(key)
             while True:
                 parts[part] ^= fingerprint(key, entry)
                 if part == ROOT:

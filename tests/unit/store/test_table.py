@@ -110,7 +110,7 @@ def test_few_bytes_of_large_values_wait_to_be_hashed(hashed: list[bytes]) -> Non
 
 def test_huge_value_is_hashed_once_for_many_changes(hashed: list[bytes]) -> None:
     store = make_store()
-    neighbour = next(key for key in map(b"%d".__mod__, count()) if merkle.leaf_of(key) == merkle.leaf_of(b"a"))
+    neighbour = next(key for key in map(b"%d".__mod__, count()) if merkle.leaf_index(key) == merkle.leaf_index(b"a"))
     store.put(neighbour, b"v")
     store.put(b"a", bytes(3 * 2**20))
     store.fingerprint()
