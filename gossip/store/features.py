@@ -22,6 +22,7 @@ from gossip.store.entries.entry import (
     MAX_TYPE_BYTES,
     REVISED_SEED_TIME,
     Entry,
+    apply_expiry,
     expiry_and_last_use,
     last_use,
 )
@@ -176,8 +177,8 @@ class FeatureHooks(Hooks):
             if rebased.write_id != entry.write_id:
                 changed.append(key)
             entry = rebased
-        if entry.attributes and 0 < expiry_and_last_use(entry)[0] <= now:
-            entry = entry._replace(value=None)
+        if entry.attributes:
+            entry = apply_expiry(entry, now)
         if entry.value is None and self._is_ignored_tombstone(key, entry, now):
             return None
         if key in self._counter_keys and self._restart_guard.is_discarded(key, entry, now):
@@ -206,7 +207,7 @@ class FeatureHooks(Hooks):
     def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
         if not entry.attributes:
             return entry
-        _, used = expiry_and_last_use(entry)
+        used = last_use(entry)
         may_inherit = old and (key in self._counter_keys or not inherits_nothing(entry.attributes, old.attributes))
         if may_inherit and _records_shadowed_expiry(key, entry):
             attributes = inherit_expiry(entry.attributes, old, self._expiry.last_expiry(key, old))
