@@ -34,7 +34,7 @@ class ExtensionSlot:
         self._extension: Extension | None = None
         self.tags: tuple[bytes, ...] = ()
         self.excess_bytes = self.excess_entries = 0
-        """The extension's values that don't fit into its quota, and so are included in the table's totals."""
+        """Bytes and number of the extension's values beyond its quota, which the table's totals include."""
 
     def attach(self, extension: Extension) -> None:
         """Has `extension` told when its entries change. Call this once, while the store is empty."""

@@ -1,4 +1,6 @@
-"""The rules that TTLs, eviction and counters add to the plain map, in the order in which they run (`hooks.py`).
+"""The rules that TTLs, eviction, counters, listings and watchers add to the plain map (`hooks.py`).
+
+The hooks of a change, of a merge and of a diff each stand in the order in which they run, and so do their steps.
 
 Invariants:
 
@@ -162,7 +164,7 @@ class FeatureHooks(Hooks):
         # A peer's entry may start a new time window for a rate limit, and the buffered hits belong to the old window.
         self._counters.flush()
 
-    def screen(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
+    def prepare(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
         table, is_internal = self._table, key[0] == INTERNAL
         if table.running_passes:
             self.before_write(client_key(key))
@@ -208,15 +210,20 @@ class FeatureHooks(Hooks):
         if not entry.attributes:
             return entry
         used = last_use(entry)
-        may_inherit = old and (key in self._counter_keys or not inherits_nothing(entry.attributes, old.attributes))
-        if may_inherit and _records_shadowed_expiry(key, entry):
+        if old and self._may_inherit_expiry(key, entry, old):
             attributes = inherit_expiry(entry.attributes, old, self._expiry.last_expiry(key, old))
             if attributes != entry.attributes:
                 entry = entry._replace(attributes=attributes)
                 changed.append(key)
         return self._evictor.screen(key, entry, used, old) if used else entry
 
-    def frees_room(self, key: bytes, entry: Entry) -> bool:
+    def _may_inherit_expiry(self, key: bytes, entry: Entry, old: Entry) -> bool:
+        """Returns whether the values that `entry` replaces may outlive it. Those of a counter always may."""
+        if key not in self._counter_keys and inherits_nothing(entry.attributes, old.attributes):
+            return False
+        return _records_shadowed_expiry(key, entry)
+
+    def is_accepted_when_full(self, key: bytes, entry: Entry) -> bool:
         # A TTL change, a delete, a shorter value, and a counter's anchor or fold free room or let it be freed, although
         # their attributes may take more bytes.
         if len(entry.attributes) > _MAX_FREEING_ATTRIBUTES_BYTES:

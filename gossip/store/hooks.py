@@ -1,7 +1,7 @@
 """The boundary of the core: the points at which features take part in the table, the merge and the diff.
 
 The defaults add nothing, and so give a plain map in which the last write wins. `features.py` has the overrides for
-TTLs, eviction and counters.
+TTLs, eviction, counters, listings and watchers.
 """
 
 from gossip.clock import UnixMicros
@@ -32,27 +32,31 @@ class Hooks:
     def before_walk(self, subtree: int) -> None:
         """Brings the entries of a Merkle subtree up to date before they are listed. Runs without the lock."""
 
-    # The merge (`merge.py`). A hook adds a key to `changed` if the peer needs the key's merged entry back.
+    # The merge (`merge.py`): `arrange` for each message, `before_batch` for each batch, and the others for each entry.
+    # A hook adds a key to `changed` if the peer needs the key's merged entry back.
 
     def arrange(self, items: Items) -> tuple[Items, list[Items]]:
-        """Returns the entries to merge first, and the batches of which no reader may see a part. Needs no lock."""
+        """Returns the entries to merge first, and the batches to merge under `read_mutex`. Needs no lock."""
         return items, []
 
     def before_batch(self) -> None:
         """Stores the local changes that the table lacks so far."""
 
-    def screen(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
-        """Returns a peer's entry as it competes with the stored one; None to ignore it."""
+    def prepare(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
+        """Returns a peer's entry as it competes with the stored one; None to ignore it. May change the stored one.
+
+        An ignored entry is still acked. The peer must remove it by the same rule, or the two maps never agree.
+        """
         return entry
 
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
-        """Notes that a peer's entry has lost against the stored entry `old`."""
+        """May update the stored entry `old` from a peer's entry that has lost against it."""
 
     def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
         """Returns the entry to store for a peer's entry that has beaten `old`; None to store nothing."""
         return entry
 
-    def frees_room(self, key: bytes, entry: Entry) -> bool:
+    def is_accepted_when_full(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a full table must accept a peer's entry."""
         return False
 

@@ -9,7 +9,7 @@ Invariants:
 - Later means seen: a merge advances the node's clock past each entry that it stores. So the node's next write wins over
   that entry, even if the other node's wall clock is ahead.
 - Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
-  store is full. Refusals are counted by reason.
+  store is full. Refusals are counted by reason. An entry that a hook drops, such as an evicted one, is no refusal.
 """
 
 import time
@@ -111,7 +111,7 @@ class Merger:
         hooks.before_batch()
         now = table.clock.wall()
         for key, sent in items:
-            entry = hooks.screen(key, sent, now, result.changed)
+            entry = hooks.prepare(key, sent, now, result.changed)
             old = table.find(key)
             if entry is None:
                 result.ignored += 1
@@ -156,7 +156,7 @@ class Merger:
         fits_as_new_key = table.fits(len(key) + length + len(entry.attributes), 1, PEER_ALLOWANCE)
         if fits_as_new_key or table.fits(*table.growth(key, entry.value, entry.attributes), PEER_ALLOWANCE):
             return None
-        if table.hooks.frees_room(key, entry):
+        if table.hooks.is_accepted_when_full(key, entry):
             return None
         stored = f"{table.entries} entries of {table.total_bytes} bytes"
         return "full", f"the store is full, with {stored}; delete keys, or raise MAX_STORE_BYTES on all nodes"

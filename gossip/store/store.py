@@ -187,7 +187,7 @@ class Store:
         entry = self.table.find(key)
         if entry and entry.value is not None and is_flushable(entry.attributes):
             return True
-        return self.counters.has_flushable_shard(key)
+        return self.counters.is_from_redis(key)
 
     # Listing
 

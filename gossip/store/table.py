@@ -3,8 +3,8 @@
 There is one small dict for each leaf of the Merkle tree, so listing a leaf needs no second index of the keys. The table
 knows none of the store's features, such as expiry, eviction and counters. They take part through `Hooks`.
 
-A *pass* is a job that goes through all entries in batches: a cache flush, or a clock repair. A key is *dirty* if it has
-changed since it was hashed into the Merkle tree.
+A *pass* is a job that goes through all entries in batches: a cache flush, or a clock repair. An entry is *hidden* if a
+pass has yet to remove it. A key is *dirty* if it has changed since it was hashed into the Merkle tree.
 
 Invariants:
 
@@ -169,6 +169,7 @@ class Table:
         self.recent = RecentKeys()
         self.running_passes: set[object] = set()
         """The owner of each running pass."""
+        self._has_hidden = False
         self.merkle_tree = MerkleTree()
         self.hashed_changes = 0
         """Number of changed keys that were hashed into the Merkle tree since the start."""
@@ -214,16 +215,16 @@ class Table:
         return found
 
     def read(self, key: bytes) -> Entry | None:
-        """Returns the result of `find`, unless a running pass hides that entry."""
-        # The passes are checked first, because one may remove the entry and end right after the lookup.
-        if not self.running_passes:
+        """Returns the result of `find`, unless that entry is hidden."""
+        # The flag is read first, because a pass may remove the entry and end right after the lookup.
+        if not self._has_hidden:
             return self.find(key)
         entry = self.find(key)
         return None if entry is None or self.hooks.is_hidden(entry) else entry
 
     def read_all(self, keys: Iterable[bytes]) -> list[tuple[bytes, Entry]]:
-        """Returns the result of `find_all`, without the entries that a running pass hides."""
-        return self._without_hidden(self.find_all(keys)) if self.running_passes else self.find_all(keys)
+        """Returns the result of `find_all`, without hidden entries."""
+        return self._without_hidden(self.find_all(keys)) if self._has_hidden else self.find_all(keys)
 
     def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
         """Yields (key, entry) for a Merkle subtree, except hidden entries. Takes the lock itself.
@@ -236,7 +237,7 @@ class Table:
         for index in self._occupied_leaves(subtree, first):
             with self.lock:
                 items = self.leaf_items(index)
-                if self.running_passes:
+                if self._has_hidden:
                     items = self._without_hidden(items)
             yield from items
 
@@ -352,6 +353,10 @@ class Table:
     def start_draining(self) -> None:
         """Sets `is_draining`. Whoever writes for a client checks that flag under the lock."""
         self.is_draining = True
+
+    def set_has_hidden(self, has_hidden: bool) -> None:
+        """Says whether any entry may be hidden. Only then do reads call the hook `is_hidden`."""
+        self._has_hidden = has_hidden
 
     def apply_passes(self, keys: Iterable[bytes]) -> None:
         """Lets the running passes handle these keys now, as they are about to be written."""

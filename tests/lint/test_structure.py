@@ -82,28 +82,21 @@ def test_modules_do_not_import_each_other_in_a_circle() -> None:
     assert len([*TopologicalSorter(graph).static_order()]) == len(MODULES)
 
 
-def reached_from(modules: set[str]) -> set[str]:
-    """Returns these modules, and all of our modules that they import, also indirectly."""
-    reached = {*modules}
-    while more := {used for name in reached for used in MODULES[name] if used in MODULES} - reached:
-        reached |= more
-    return reached
-
-
 CORE = {"gossip.store.table", "gossip.store.merge", "gossip.sync.round.diff", "gossip.sync.wire.codec"}
 
+CORE_PARTS = {
+    *(f"gossip.store.{name}" for name in ("errors", "hooks", "merkle", "outbox", "recent")),
+    *(f"gossip.store.entries.{name}" for name in ("attributes", "collection", "entry", "sorted_set", "value_types")),
+    "gossip.sync.wire.messages",
+}
+"""The core's own data structures, and the formats of entries and messages."""
 
-def test_core_imports_no_feature_even_indirectly() -> None:
-    own_parts = {"store.hooks", "store.merkle", "store.outbox", "store.recent", "sync.wire.messages"}
-    entry_format = {
-        f"store.entries.{name}" for name in ("entry", "attributes", "value_types", "collection", "sorted_set")
-    }
-    reached = {name.removeprefix("gossip.") for name in reached_from(CORE) - CORE}
-    assert {name for name in reached if LAYER[name.split(".")[0]] >= LAYER["store"]} == {
-        *own_parts,
-        *entry_format,
-        "store.errors",
-    }
+
+@pytest.mark.parametrize("module", sorted(CORE | CORE_PARTS))
+def test_core_imports_no_feature(module: str) -> None:
+    others = {name for name in MODULES[module] & set(MODULES) if "." in name} - CORE - CORE_PARTS
+    features = {name for name in others if LAYER[part_of(name)] >= LAYER["store"]}
+    assert features == set(), "put the rule into a hook in gossip/store/features.py"
 
 
 def test_core_imports_no_rule_about_entries() -> None:
@@ -152,7 +145,9 @@ def test_only_the_peer_port_has_the_signer_and_only_reports_have_all_layers() ->
 
 
 def test_peer_port_does_not_import_the_services_of_clients_even_indirectly() -> None:
-    reached = reached_from({name for name in MODULES if name.startswith("gossip.frontends.peer.")})
+    reached = {name for name in MODULES if name.startswith("gossip.frontends.peer.")}
+    while more := {used for name in reached for used in MODULES[name] if used in MODULES} - reached:
+        reached |= more
     assert "gossip.sync.round.responder" in reached
     assert reached & {"gossip.frontends.services", "gossip.frontends.http.services"} == set()
 

@@ -46,8 +46,8 @@ class Counters:
         """Returns the internal key of the shard to which this node adds the increments of `key`."""
         return self._shards.own_key(COUNTER, key)
 
-    def has_flushable_shard(self, key: bytes) -> bool:
-        """Returns whether a Redis client has created the counter, so that a flush deletes it."""
+    def is_from_redis(self, key: bytes) -> bool:
+        """Returns whether a Redis client has created the counter, so that `FLUSHDB` deletes it."""
         return any(shard.persistent for shard in [*self._shards.shards_of(key).values()])
 
     def written_at(self, key: bytes) -> UnixMicros:

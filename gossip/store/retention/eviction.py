@@ -344,6 +344,7 @@ class LruEvictor:
     def _update_is_flushing(self) -> None:
         """Updates `is_flushing`, and lists the flush among the table's running passes while it lasts."""
         self.is_flushing = self._lru.by_use.has_until(self.flushed_until)
+        self._table.set_has_hidden(self.is_flushing)
         if self.is_flushing:
             self._table.running_passes.add(self)
         else:

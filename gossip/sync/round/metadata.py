@@ -51,6 +51,10 @@ class Metadata:
         store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
         return self.staleness.stale_since(sender)
 
+    def is_stale(self, peer: NodeMeta) -> bool:
+        """Returns whether a peer is stale."""
+        return bool(self.staleness.stale_since(peer))
+
     @property
     def resets(self) -> int:
         """How often this node has dropped its old entries, because it was stale."""
@@ -58,12 +62,13 @@ class Metadata:
 
     def on_sync_end(self, result: SyncResult, started: UnixMicros) -> None:
         """Notes the end of a sync that this node began. `started` is its latest timestamp at the last opening."""
+        # A restrained node refuses entries instead of making room for them, so it still lacks a part of the map.
         lacks_entries = self._store.capacity.is_restrained and result.merged.refused
         if result.peer and result.is_finished and not lacks_entries:
             self.staleness.on_in_sync(result.peer, started)
 
     def on_answered(self, peer: NodeMeta, own: NodeMeta, started: UnixMicros) -> None:
-        """Notes the metadata of a request and of its answer. `started` is the latest timestamp before that was made."""
+        """Notes a request's metadata and the answer's. `started` is this node's latest timestamp before it answered."""
         if peer.node_id != own.node_id and peer.fingerprint == own.fingerprint:
             self.staleness.on_in_sync(peer, started)
 
@@ -101,7 +106,7 @@ class Metadata:
         return self.current()._replace(sync_window=self.staleness.sync_window(for_stale_peer=True))
 
     def for_response(self, own: NodeMeta) -> NodeMeta:
-        """Returns `own`, flagged as joining while this node joins. That reaches a peer that the node's pings don't."""
+        """Returns `own`, flagged as joining while this node joins, to tell the peers that it can't ping."""
         return own._replace(joining=True) if self._bootstrap.phase is Phase.JOINING else own
 
     def for_ping(self, joining: bool) -> NodeMeta:
@@ -135,7 +140,7 @@ class Metadata:
             max_value_bytes=self._store.limits.peer_value_bytes,
             leaving=leaving,
             starting=is_copying,
-            joining=not is_copying,
+            joining=not is_copying,  # in an ack, this flag means that the node has copied the map
         )
         ack = Message(sender, Kind.ACK, refused=refused, supports_links=True)
         ack.encoded = encode(ack)

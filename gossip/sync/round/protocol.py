@@ -2,11 +2,16 @@
 
 A sync consists of one or more *comparisons*. A comparison *opens* with the root of the Merkle tree. Each node then
 merges the entries of the other's message, and answers with a *diff* (`diff.py`), which descends one level. The
-comparison ends when a node has nothing to add. Another one follows only if a message was full, the maps still differ,
-and entries have moved, or if a node was stale.
+comparison ends with an *empty* diff, which has no hashes, keys or entries, or after `MAX_REQUESTS`.
 
-A *stale* node was out of sync for so long that it may hold deleted keys. It drops its old entries when it finds out,
-and until then its peers don't take them. `Metadata` decides that, and all else that nodes tell about themselves.
+The sync then ends, too, unless one of these asks for another comparison:
+
+- A message was *truncated*, the maps still differ, and the nodes have accepted more entries than they have refused.
+- This node has turned out *stale*: it was out of sync for so long that it may hold deleted keys. So it has dropped its
+  old entries. `Metadata` decides that, and all else that nodes tell about themselves.
+
+A stale peer's old entries are not merged, and it is told no differences until it has dropped them. The caller ends a
+sync early if a request fails or its time is over; the next round then repairs the rest.
 
 Invariants:
 
@@ -86,7 +91,7 @@ class PeerProtocol:
                 result.complete = not truncated
                 break
         result.in_sync = reply.sender.fingerprint == self._store.fingerprint()
-        # Without progress, the next comparison would only send the same refused entries again.
+        # If most entries were refused, the next comparison would mainly send them again.
         return truncated and result.transferred - result.refused > progress_before
 
     def opening_message(self) -> Message:
@@ -140,7 +145,7 @@ class PeerProtocol:
     def _diff(self, message: Message, merged: MergeResult, stale_since: UnixMicros | None) -> Message:
         """Returns the answer to a message whose entries are `merged`: what differs between the two nodes."""
         refused = sum(merged.refused.values())
-        if stale_since:  # the sender is told no differences, and has to open another comparison
+        if stale_since:  # as a response, this makes the stale sender drop its old entries, and compare again
             return Message(self.metadata.for_stale_peer(), truncated=True, refused=refused)
         diff = Message(self.metadata.current(), refused=refused)
         writer = self._writer(diff, peer=message.sender)
@@ -166,10 +171,10 @@ class PeerProtocol:
         merged = self._merge(push, self.metadata.adopt(push), merge)
         return self._ack(merged), merged
 
-    def handle_repeated_push(
+    def handle_known_push(
         self, entries: list[tuple[bytes, Entry]], merge: Merge | None = None
     ) -> tuple[Message, MergeResult]:
-        """Does what `handle_push` does, for a push whose metadata an earlier push has brought."""
+        """Does what `handle_push` does, for a push whose metadata is known from an earlier push."""
         merged = (merge or self._store.merge)(entries) if entries else MergeResult()
         return self._ack(merged), merged
 

@@ -109,12 +109,12 @@ class Responder:
         if self._membership_versions.get(sender.node_id) is not version:
             self._membership_versions[sender.node_id] = version
             self._peers.heard(sender, host)
-        ack, merged = self._protocol.handle_repeated_push(entries, self._voter.merge if atomic else None)
+        ack, merged = self._protocol.handle_known_push(entries, self._voter.merge if atomic else None)
         self._count(len(entries), merged)
         return self._with_vote(ack.encoded, sender, atomic, parts) if atomic else ack.encoded
 
     def _rebuild(self, parts: codec.Parts) -> tuple[list[tuple[bytes, Entry]], bytes]:
-        """Returns the entries and the request of a commit with deltas; neither if the whole commit is needed."""
+        """Returns the entries and the request of a commit with deltas; both empty if it must be sent whole."""
         entries = self._voter.rebuild(codec.decode_deltas(parts))
         return ([], b"") if entries is None else (entries, parts.atomic_request)
 
@@ -173,7 +173,7 @@ class Responder:
             self._bootstrap.on_message(sender, in_sync)
 
     def _remember(self, metadata: bytes, sender: NodeMeta) -> None:
-        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.metadata.staleness.stale_since(sender):
+        if len(metadata) <= MAX_KNOWN_METADATA_BYTES and not self._protocol.metadata.is_stale(sender):
             self._known_metadata[metadata] = sender, self._now() + KNOWN_METADATA_SECONDS
 
     def _count(self, received: int, merged: MergeResult) -> None:

@@ -382,14 +382,13 @@ class Kind(Enum):
     OPENING = auto()
     """The first request of a comparison, which describes the root of the sender's Merkle tree."""
     DIFF = auto()
-    """A later request of a comparison, or the response to any request but a push. As a request, an empty diff is a
-    *ping*."""
+    """Any other request of a sync, or the response to any request but a push. An empty request is a *ping*."""
     PUSH = auto()
     """A request with new writes, or with a step of an atomic command."""
     ACK = auto()
     """The response to a push."""
     ID_QUESTION = auto()
-    """A request that only checks who answers, as the doctor's does. Its sender's flags say nothing."""
+    """A request that only checks who answers, as the doctor's does. The receiver ignores its sender's flags."""
 
 
 @dataclass

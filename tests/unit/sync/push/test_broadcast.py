@@ -111,7 +111,6 @@ def test_peers_relay_a_message_to_one_that_failed_here() -> None:
 def test_message_of_a_bulk_load_goes_to_one_peer_which_relays_it_to_all_others() -> None:
     (delivery,) = run(make_broadcaster().deliver([b"a"], more=True))
     within = delivery.message.relay_to
-    assert within
     relayed = [peer for branch in branches(PEERS, within, fanout=3) for _, peer in branch.peers]
     assert {delivery.address, *relayed} == {*PEERS}
     assert delivery.message.more_follows

@@ -8,6 +8,7 @@ from gossip.parsing.address import Address
 from gossip.store.table import StoreLimits
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import ALL
+from gossip.sync.wire.messages import Kind
 from tests.support.fakes import items_of, make_protocol, make_store
 from tests.support.replication import Cluster, Write
 
@@ -250,6 +251,7 @@ def test_write_for_one_of_many_peers_goes_straight_to_two_and_over_the_tree_to_t
     assert len(cluster.links) == 2, "the links are used again"
     cluster.run(0.05)
     assert len([message for _, message in cluster.received if message.relay_to.until]) == 8
+    assert {message.kind for _, message in cluster.received} == {Kind.PUSH}
 
 
 def test_write_for_one_of_many_peers_asks_others_if_the_first_ones_hang():

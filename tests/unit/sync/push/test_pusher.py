@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.pubsub.batches import BATCH, SLOTS
-from gossip.sync.wire.messages import NO_RELAY
+from gossip.sync.wire.messages import NO_RELAY, Kind
 from tests.support.replication import Cluster
 from tests.unit.sync.push.messages import ENTRY, message_from_peer
 
@@ -247,7 +247,7 @@ def test_publication_follows_a_waiting_write_on_the_same_links():
     cluster.run(0.02)
     cluster.hanging.clear()
     cluster.run()
-    assert {message.relay_to for _, message in cluster.received} == {NO_RELAY}
+    assert {(message.kind, message.relay_to) for _, message in cluster.received} == {(Kind.PUSH, NO_RELAY)}
     assert {tuple(map(is_publication, cluster.keys_at(address))) for address in cluster.addresses} == {(False, True)}
 
 
