@@ -1,13 +1,14 @@
 """Merges the entries of peers into the table: of two entries for a key, the last write wins.
 
-A delete is a write, too: its entry is a *tombstone*, which has no value. Features take part through `Hooks`; without
-them, each entry goes straight from the peer to `newest`, and from there to the table.
+A delete is a write, too: its entry is a *tombstone*, which has no value. Features take part through `Hooks`. Without
+them, `newest` alone decides between a peer's entry and the stored one.
 
 Invariants:
 
-- Convergence: all nodes end up with the same entry for a key, in whichever order and however often entries arrive.
-- Later means seen: a merge advances the node's clock past each entry that it stores. So the node's next write wins over
-  that entry, even if the other node's wall clock is ahead.
+- Convergence: unless they refuse it, all nodes end up with the same entry for a key, in whichever order and however
+  often entries arrive.
+- Causality: a merge advances the node's clock past each entry that it stores. So the node's next write wins over that
+  entry, even if the other node's wall clock is ahead.
 - Counted refusals: an entry is refused only if its timestamp is too far in the future, its value is too large, or the
   store is full. Refusals are counted by reason. An entry that a hook drops, such as an evicted one, is no refusal.
 """
@@ -53,7 +54,7 @@ class MergeResult:
     """The outcome of merging a batch of entries from a peer."""
 
     applied: int = 0
-    """Number of entries that were newer than the stored entries, and replaced them."""
+    """Number of entries that were stored."""
     ignored: int = 0
     """Number of entries that were already stored, were older than the stored entries, or that a hook has dropped."""
     refused: dict[str, int] = field(default_factory=dict)

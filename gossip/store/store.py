@@ -191,12 +191,9 @@ class Store:
 
     # Listing
 
-    def items(self, subtree: int = ROOT, first: int = 0) -> Iterator[tuple[bytes, Entry]]:
-        """Yields (key, stored entry) for a Merkle subtree, by default for the whole store, including tombstones.
-
-        The walk begins `first` / 65,536 of the way through the subtree. Each leaf is a snapshot; the whole is not.
-        """
-        return self.table.items(subtree, first)
+    def items(self) -> Iterator[tuple[bytes, Entry]]:
+        """Yields (key, stored entry) for the whole store, including tombstones. It is no snapshot."""
+        return self.table.items()
 
     def count_keys(self, database: bytes) -> tuple[int, list[bytes]]:
         """Returns the number of keys in the Redis database with this prefix, as `key_count` counts them.
@@ -235,7 +232,7 @@ class Store:
             if condition and not condition(visible):
                 raise ConditionFailed
             # A write that would fit even as a new key needs no exact capacity check.
-            if self.table.is_draining or not table.fits(len(key) + len(value) + len(attributes), 1):
+            if table.is_draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
         if len(value) >= self._near_value_bytes:
@@ -441,7 +438,7 @@ class Store:
             raise StoreDraining
         table.in_batches(items, write)
 
-    # Hooks and internal entries of other packages
+    # Listeners and internal entries of other packages
 
     def on_change(self, listener: ChangeListener) -> None:
         """Has `listener` called for each change of an entry, with the store's lock held."""

@@ -13,8 +13,8 @@ Invariants:
 - Packed entries: a small entry is stored as one `bytes` object once its key is no longer dirty, and each read then
   makes a new `Entry` of it. So compare entries with `==`, never with `is`. No other module sees the packed form.
 - One write path: every change goes through `Table.set`, which calls the hook `on_change`.
-- Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key, such
-  as a counter, is hashed once per update of the tree, however often it has changed.
+- Lazy hashing: changed keys are hashed when the Merkle tree is read, or when many keys have changed. So a hot key is
+  hashed once per update of the tree, however often it has changed.
 """
 
 import struct

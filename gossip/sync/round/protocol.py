@@ -6,7 +6,7 @@ comparison ends with an *empty* diff, which has no hashes, keys or entries, or a
 
 The sync then ends, too, unless one of these asks for another comparison:
 
-- A message was *truncated*, the maps still differ, and the nodes have accepted more entries than they have refused.
+- A message was *truncated*, the maps still differ, and this comparison has moved more entries than were refused.
 - This node has turned out *stale*: it was out of sync for so long that it may hold deleted keys. So it has dropped its
   old entries. `Metadata` decides that, and all else that nodes tell about themselves.
 
@@ -18,8 +18,8 @@ Invariants:
 - Convergence: after a sync without concurrent writes or faults, both stores have the same *fingerprint*, the hash of
   all their entries.
 - Stateless responder: the node that answers keeps no state between the messages of a sync.
-- Progress: a full message is flagged as truncated, but always has its first hashes, digest, key or entry. The
-  sync then repeats the comparison, and finds fewer differences each time.
+- Progress: a message that reaches its size limit is flagged as truncated, but is never empty. So each further
+  comparison finds fewer differences.
 """
 
 import random
@@ -57,7 +57,7 @@ class PeerProtocol:
     def sync_requests(self, result: SyncResult, leaving: bool = False) -> Generator[Message | None, Message, None]:
         """Yields each request of a sync, and takes its answer by `send`. Updates `result`. Raises OtherCluster.
 
-        Yields None once both nodes are in sync, or there is no progress. The caller may stop before an opening request.
+        Yields None at the end of the sync. The caller may stop earlier.
         """
         if leaving:
             yield from self._send_recent_writes(result)
@@ -145,7 +145,9 @@ class PeerProtocol:
     def _diff(self, message: Message, merged: MergeResult, stale_since: UnixMicros | None) -> Message:
         """Returns the answer to a message whose entries are `merged`: what differs between the two nodes."""
         refused = sum(merged.refused.values())
-        if stale_since:  # as a response, this makes the stale sender drop its old entries, and compare again
+        if stale_since:
+            # A stale initiator drops its old entries for this response, and compares again. To a stale responder, the
+            # empty diff is not sent, and the comparison ends.
             return Message(self.metadata.for_stale_peer(), truncated=True, refused=refused)
         diff = Message(self.metadata.current(), refused=refused)
         writer = self._writer(diff, peer=message.sender)

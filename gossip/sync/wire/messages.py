@@ -398,8 +398,8 @@ class Message:
     sender: NodeMeta
     kind: Kind = Kind.DIFF
     truncated: bool = False
-    """In an opening or a diff: whether the sender left hashes, keys or entries out, so that the nodes must compare
-    their stores again."""
+    """In an opening or a diff: whether the sender left differences out, so that the nodes must compare their stores
+    again."""
     more_follows: bool = False
     """In a push: whether further pushes follow at once, as in a bulk load."""
     refused: int = 0

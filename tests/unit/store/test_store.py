@@ -265,7 +265,7 @@ def test_items_of_a_subtree() -> None:
     for number in range(200):
         store.put(b"%d" % number, b"")
     part = FIRST_LEAF + leaf_index(b"7")
-    assert [key for key, _ in store.items(part)] == [b"7"]
+    assert [key for key, _ in store.table.items(part)] == [b"7"]
 
 
 @pytest.mark.parametrize("first", [0, 1, 4_095, 4_096, 12_345, 65_535])
@@ -274,7 +274,7 @@ def test_items_can_begin_anywhere(first):
     for number in range(200):
         store.put(b"%d" % number, b"")
     in_order = sorted((b"%d" % number for number in range(200)), key=lambda key: (leaf_index(key) - first) % LEAVES)
-    assert [key for key, _ in store.items(ROOT, first)] == in_order
+    assert [key for key, _ in store.table.items(ROOT, first)] == in_order
 
 
 def test_writes_get_through_during_a_long_merge() -> None:
