@@ -14,6 +14,7 @@ check: .venv/check-tools
 	.venv/bin/python -m pip install -q -c .ci/constraints.txt -r requirements.txt mypy ruff
 	touch $@
 
+# A failed attempt must leave no interpreter, or the next one would go on without pip.
 .venv/bin/python:
 	@$(PYTHON) -c 'import sys; sys.version_info >= (3, 10) or sys.exit("$(PYTHON) is older than 3.10; name a newer one: make check PYTHON=python3.13")'
-	$(PYTHON) -m venv .venv || { rm -r .venv; exit 1; }
+	$(PYTHON) -m venv .venv || { rm -f .venv/bin/python; exit 1; }

@@ -288,7 +288,9 @@ def system_resolver() -> "dns.resolver.Resolver":
     # dnspython rejects a line of /etc/resolv.conf, so the file is read again without the invalid values.
     except (ValueError, DNSException):
         with open("/etc/resolv.conf", encoding="utf-8", errors="replace") as file:
-            return dns.resolver.Resolver(StringIO(valid_lines(file.read())))
+            valid = StringIO(valid_lines(file.read()))
+        # dnspython takes a file, although up to 2.8 its annotation allows only a path.
+        return dns.resolver.Resolver(valid)  # type: ignore[arg-type, unused-ignore]
 
 
 def valid_lines(resolv_conf: str) -> str:
