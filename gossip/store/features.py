@@ -206,16 +206,19 @@ class FeatureHooks(Hooks):
                 self._table.set(key, old._replace(attributes=attributes))
                 changed.append(key)
 
-    def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
+    def on_win(
+        self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]
+    ) -> tuple[Entry | None, UnixMicros]:
         if not entry.attributes:
-            return entry
+            return entry, entry.stamp
         used = last_use(entry)
         if old and self._may_inherit_expiry(key, entry, old):
             attributes = inherit_expiry(entry.attributes, old, self._expiry.last_expiry(key, old))
             if attributes != entry.attributes:
                 entry = entry._replace(attributes=attributes)
                 changed.append(key)
-        return self._evictor.screen(key, entry, used, old) if used else entry
+        winner = self._evictor.screen(key, entry, used, old) if used else entry
+        return winner, max(used, entry.stamp)
 
     def _may_inherit_expiry(self, key: bytes, entry: Entry, old: Entry) -> bool:
         """Returns whether the values that `entry` replaces may outlive it. Those of a counter always may."""

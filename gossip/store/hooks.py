@@ -23,7 +23,7 @@ class Hooks:
         """Notes that a key's entry has changed, and has grown by `growth` bytes. None means no entry."""
 
     def after_change(self) -> None:
-        """Does the follow-up work of one or more changes. Runs without the lock."""
+        """Does the follow-up work of changes, such as waking watchers. A writer calls it after releasing the lock."""
 
     def is_hidden(self, entry: Entry) -> bool:
         """Returns whether readers must skip an entry, because a running pass will remove it. Needs no lock."""
@@ -52,16 +52,18 @@ class Hooks:
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
         """May update the stored entry `old` from a peer's entry that has lost against it."""
 
-    def on_win(self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]) -> Entry | None:
-        """Returns the entry to store for a peer's entry that has beaten `old`; None to store nothing."""
-        return entry
+    def on_win(
+        self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]
+    ) -> tuple[Entry | None, UnixMicros]:
+        """Returns the entry to store for a peer's entry that has beaten `old`, or None, and the latest time in it."""
+        return entry, entry.stamp
 
     def is_accepted_when_full(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a full table must accept a peer's entry."""
         return False
 
     def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
-        """Notes that a peer's entry has replaced `old`. `latest` is the entry's `latest_time`."""
+        """Notes that a peer's entry has replaced `old`. `latest` is the time that `on_win` has returned."""
 
     # The diff (`gossip/sync/round/diff.py`). These run without the lock.
 

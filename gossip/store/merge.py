@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entries.entry import Entry, latest_time
+from gossip.store.entries.entry import Entry
 from gossip.store.hooks import Items
 from gossip.store.table import PEER_ALLOWANCE, Table
 
@@ -95,14 +95,14 @@ class Merger:
         if len(items) == 1:  # most pushes; they need no order and no batches
             with table.lock:
                 self._merge_batch(items, result)
-            table.after_change()
+            table.hooks.after_change()
             return result
         items, isolated = table.hooks.arrange(items)
         table.in_batches(items, lambda batch: self._merge_batch(batch, result))
         for batch in isolated:
             with table.read_mutex, table.lock:
                 self._merge_batch(batch, result)
-            table.after_change()
+            table.hooks.after_change()
             if batch is not isolated[-1]:
                 time.sleep(0)  # lets waiting threads take the locks
         return result
@@ -119,21 +119,22 @@ class Merger:
             elif old and newest(old, entry) is old:
                 hooks.on_loss(key, entry, old, result.changed)
                 result.ignored += 1
-            elif winner := hooks.on_win(key, entry, old, result.changed):
-                self._store(key, winner, old, now, result)
             else:
-                result.ignored += 1
+                self._store(key, entry, old, now, result)
 
     def _store(self, key: bytes, entry: Entry, old: Entry | None, now: UnixMicros, result: MergeResult) -> None:
-        """Replaces `old` by a peer's newer entry, unless that entry must be refused."""
-        table, latest = self._table, latest_time(entry)
-        if refusal := self._refusal(key, entry, latest - now):
+        """Replaces `old` by a peer's newer entry, unless a hook drops that entry, or it must be refused."""
+        table = self._table
+        winner, latest = table.hooks.on_win(key, entry, old, result.changed)
+        if winner is None:
+            result.ignored += 1
+        elif refusal := self._refusal(key, winner, latest - now):
             result.refuse(*refusal)
-            return
-        table.clock.observe(latest)
-        table.set(key, entry)
-        result.applied += 1
-        table.hooks.on_stored(key, entry, old, latest, now)
+        else:
+            table.clock.observe(latest)
+            table.set(key, winner)
+            result.applied += 1
+            table.hooks.on_stored(key, winner, old, latest, now)
 
     def _refusal(self, key: bytes, entry: Entry, lead: int) -> tuple[str, str] | None:
         """Returns (reason, log message) if a peer's entry must be refused, because it is too large, too far in the

@@ -237,7 +237,7 @@ class Store:
             entry = table.write(key, value, attributes)
         if len(value) >= self._near_value_bytes:
             near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
-        table.after_change()
+        table.hooks.after_change()
         return entry, visible is None
 
     def seed(self, items: Mapping[bytes, tuple[bytes, bytes]]) -> None:
@@ -272,7 +272,7 @@ class Store:
                 near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
             if len(items) >= BULK_KEYS:
                 self.outbox.postpone(items)
-        table.after_change()
+        table.hooks.after_change()
         return [*visible.values()].count(None)
 
     def set_expiry(self, key: bytes, expiry: UnixMicros, condition: Condition | None = None) -> Entry | None:
@@ -316,7 +316,7 @@ class Store:
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
                 self.cache.touch(key)
-        self.table.after_change()
+        self.table.hooks.after_change()
         return visible
 
     def delete(self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False) -> int:
@@ -335,7 +335,7 @@ class Store:
                 self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
                 table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
-        table.after_change()
+        table.hooks.after_change()
         return len(deleted)
 
     def drop_writes(self, keys: Collection[bytes]) -> None:

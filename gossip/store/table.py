@@ -373,14 +373,10 @@ class Table:
         while batch := list(islice(source, size)):
             with self.lock:
                 handle(batch)
-            self.after_change()
+            self.hooks.after_change()
             if len(batch) < size:
                 return
             time.sleep(0)  # yields the GIL; releasing the lock alone would not let waiting threads run
-
-    def after_change(self) -> None:
-        """Runs the follow-up work of a change, such as waking watchers. Call this without the lock."""
-        self.hooks.after_change()
 
     # The Merkle tree
 

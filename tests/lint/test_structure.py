@@ -101,7 +101,7 @@ def test_core_imports_no_feature(module: str) -> None:
 
 def test_core_imports_no_rule_about_entries() -> None:
     used = {name for module in CORE for name in MODULES[module] - set(MODULES) if ".entries." in name}
-    assert {name.rpartition(".")[2] for name in used} == {"Entry", "INTERNAL", "entry_size", "latest_time", "new_entry"}
+    assert {name.rpartition(".")[2] for name in used} == {"Entry", "INTERNAL", "entry_size", "new_entry"}
 
 
 FRONT_ENDS = {

@@ -125,7 +125,7 @@ class CounterBuffer:
         if self._dirty:
             with self._table.lock:
                 self.flush()
-            self._table.after_change()
+            self._table.hooks.after_change()
 
     # Following the table
 

@@ -104,7 +104,7 @@ class Counters:
                 table.set_and_replicate(own_key, entry)
             if shard.is_cached:
                 self._evictor.touch(key)
-        table.after_change()
+        table.hooks.after_change()
         return total
 
     def count_request(self, key: bytes, quota: int, seconds: int, cost: int = 1) -> tuple[bool, int, int]:

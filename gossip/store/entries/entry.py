@@ -201,4 +201,4 @@ def expiry_and_last_use(entry: Entry) -> tuple[UnixMicros, UnixMicros]:
 
 def latest_time(entry: Entry) -> UnixMicros:
     """Returns the later of an entry's stamp and its last use."""
-    return max(entry.stamp, last_use(entry)) if entry.attributes else entry.stamp
+    return max(entry.stamp, last_use(entry))

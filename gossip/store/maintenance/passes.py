@@ -64,7 +64,7 @@ class Maintenance:
                 if evictor.is_due():
                     evictor.remove_due(LOCK_BATCH_SIZE)
                 expiry.remove_due(now)
-            table.after_change()
+            table.hooks.after_change()
             if batches >= SHORT_SWEEP_BATCHES:
                 self.has_backlog = True
             if batches >= max_batches:
@@ -77,7 +77,7 @@ class Maintenance:
         table.sync_merkle_tree()
         with table.lock:
             table.clock.check(2 * table.limits.skew_micros)
-        table.after_change()
+        table.hooks.after_change()
 
     def _update_tree(self) -> None:
         """Updates the Merkle tree, after writing dirty shards."""

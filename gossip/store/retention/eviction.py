@@ -195,7 +195,7 @@ class LruEvictor:
         deadline = time.monotonic() + seconds
         while self.is_overfull and time.monotonic() < deadline:
             self._evict_below(1.0)
-            self._table.after_change()
+            self._table.hooks.after_change()
             time.sleep(REST_SECONDS)
 
     def count_dropped_writes(self, count: int) -> None:
@@ -433,7 +433,7 @@ class LruEvictor:
                 self._find_near_eviction(fill)
             until = 0 if self._is_partitioned else self._near_eviction_until
         self._promote_until(until)
-        table.after_change()
+        table.hooks.after_change()
         if not until:
             return MAX_PAUSE_SECONDS
         with table.lock:

@@ -8,6 +8,7 @@ from functools import lru_cache
 from gossip import __version__
 from gossip.clock import MICROS, UnixMicros
 from gossip.config.settings import Settings
+from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.sync import compat
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
@@ -125,8 +126,9 @@ class Metadata:
             own = self._of_last_push = self.current()
         return own
 
-    def ack(self, refused: int) -> Message:
-        """Returns the encoded ack of a push of which this node has refused that many entries."""
+    def ack(self, merged: MergeResult) -> Message:
+        """Returns the encoded ack of a push whose entries are `merged`."""
+        refused = sum(merged.refused.values()) if merged.refused else 0
         return self._cached_ack(self._store.draining, self._bootstrap.phase is Phase.COPYING, refused)
 
     def _make_ack(self, leaving: bool, is_copying: bool, refused: int) -> Message:

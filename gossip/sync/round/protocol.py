@@ -171,14 +171,14 @@ class PeerProtocol:
         take most of the CPU time, so that work is left to gossip rounds. `merge` replaces `Store.merge`.
         """
         merged = self._merge(push, self.metadata.adopt(push), merge)
-        return self._ack(merged), merged
+        return self.metadata.ack(merged), merged
 
     def handle_known_push(
         self, entries: list[tuple[bytes, Entry]], merge: Merge | None = None
     ) -> tuple[Message, MergeResult]:
         """Does what `handle_push` does, for a push whose metadata is known from an earlier push."""
         merged = (merge or self._store.merge)(entries) if entries else MergeResult()
-        return self._ack(merged), merged
+        return self.metadata.ack(merged), merged
 
     def ping_message(self, joining: bool = False) -> Message:
         """Returns a ping: a message with only this node's metadata, which shows that the node is alive or leaving.
@@ -186,9 +186,6 @@ class PeerProtocol:
         With `joining`, the ping asks the peer to include this node in its `wait=all` writes.
         """
         return Message(self.metadata.for_ping(joining))
-
-    def _ack(self, merged: MergeResult) -> Message:
-        return self.metadata.ack(sum(merged.refused.values()) if merged.refused else 0)
 
     def _message_with(self, keys: deque[bytes], kind: Kind) -> Message:
         message = Message(self.metadata.for_push(), kind)
