@@ -163,15 +163,8 @@ def find_code(version: str, scratch: Path) -> Path:
     """
     if (Path(version) / "gossipcar.py").is_file():
         return Path(version).resolve()
-    command = [
-        "git",
-        "-C",
-        str(ROOT),
-        "archive",
-        RELEASES.get(version.removeprefix("v"), version),
-        "gossipcar.py",
-        "gossip",
-    ]
+    revision = RELEASES.get(version.removeprefix("v"), version)
+    command = ["git", "-C", str(ROOT), "archive", revision, "gossipcar.py", "gossip"]
     archive = subprocess.run(command, capture_output=True, check=False)
     if archive.returncode:
         reason = archive.stderr.decode().strip()

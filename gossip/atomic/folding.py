@@ -155,9 +155,8 @@ class Folder:
             owners = self._store.counters.shard_owners(key)
             examined += 1 + len(owners)
             former = sum(owner not in self._nodes for owner in owners)
-            if former >= (1 if is_tight and len(owners) > 1 else MAX_FORMER_SHARDS) and self._store.counters.plan_fold(
-                key
-            ):
+            is_due = former >= (1 if is_tight and len(owners) > 1 else MAX_FORMER_SHARDS)
+            if is_due and self._store.counters.plan_fold(key):
                 batch.append(key)
                 shards, key_bytes = shards + len(owners), key_bytes + len(key)
                 if shards >= BATCH_SHARDS or key_bytes >= MAX_KEYS_BYTES // 2:

@@ -398,9 +398,8 @@ class Draft:
                 self._store.drop_writes(dropped)
             for key, state in replayed.items():
                 # A push would show the peers some of the changes before the others.
-                with self._store.outbox.withholding(
-                    [self._store.counters.own_shard_key(key), *self._store.counters.entry_keys(key)]
-                ):
+                entry_keys = [self._store.counters.own_shard_key(key), *self._store.counters.entry_keys(key)]
+                with self._store.outbox.withholding(entry_keys):
                     self._replay(key, state)
         return [*(items | folds | dropped | replayed)]
 

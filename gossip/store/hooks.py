@@ -32,8 +32,8 @@ class Hooks:
     def before_walk(self, subtree: int) -> None:
         """Brings the entries of a Merkle subtree up to date before they are listed. Runs without the lock."""
 
-    # The merge (`merge.py`): `arrange` for each message, `before_batch` for each batch, and the others for each entry.
-    # A hook adds a key to `changed` if the peer needs the key's merged entry back.
+    # The merge (`merge.py`): `arrange` once if there are several entries, `before_batch` for each batch, and the others
+    # for each entry. A hook adds a key to `changed` if the peer needs the key's merged entry back.
 
     def arrange(self, items: Items) -> tuple[Items, list[Items]]:
         """Returns the entries to merge first, and the batches to merge under `read_mutex`. Needs no lock."""

@@ -351,7 +351,7 @@ class Table:
         return entry
 
     def start_draining(self) -> None:
-        """Sets `is_draining`. Whoever writes for a client checks that flag under the lock."""
+        """Sets `is_draining`."""
         self.is_draining = True
 
     def set_has_hidden(self, has_hidden: bool) -> None:

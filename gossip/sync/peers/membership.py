@@ -355,8 +355,8 @@ class Membership:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
 
         Messages don't name the sender's port. So the sender's record is found by node ID if the ID is known, and
-        otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer,
-        unless it `only_asks_id`.
+        otherwise by host if exactly one peer has that host. A sender at an unknown host is added as a peer, unless it
+        `only_asks_id`.
         """
         if not only_asks_id:
             self.note_phase(sender.node_id, sender.is_copying)

@@ -5,7 +5,7 @@ In a *sync* (anti-entropy), two nodes compare their Merkle trees, and send each 
 
 - `loop.py`: the thread that picks a peer for each round.
 - `initiator.py`: carries the requests of one sync, within its time limits.
-- `protocol.py`: what both nodes say, without I/O. `PeerProtocol._compare` shows a whole exchange.
+- `protocol.py`: what both nodes say, without I/O. `PeerProtocol._compare` shows a whole comparison.
 - `metadata.py`: what each message says about its sender, such as its watermarks.
 - `diff.py`: the rules by which a message is answered with the differences.
 - `responder.py`: the other node, which also takes pushes.

@@ -107,7 +107,7 @@ class Metadata:
         return self.current()._replace(sync_window=self.staleness.sync_window(for_stale_peer=True))
 
     def for_response(self, own: NodeMeta) -> NodeMeta:
-        """Returns `own`, flagged as joining while this node joins, to tell the peers that it can't ping."""
+        """Returns `own`, flagged as joining while this node joins. So a peer learns of the join even without a ping."""
         return own._replace(joining=True) if self._bootstrap.phase is Phase.JOINING else own
 
     def for_ping(self, joining: bool) -> NodeMeta:

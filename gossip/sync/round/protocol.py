@@ -111,7 +111,7 @@ class PeerProtocol:
         reply = yield self.ping_message()
         in_sync = reply.sender.fingerprint == self._store.fingerprint()
         while recent and not (in_sync or reply.sender.is_copying):
-            request = self._message_with(recent, Kind.DIFF)  # unlike an ack, its answer has the peer's flags
+            request = self._message_with(recent, Kind.DIFF)
             reply = yield request
             result.sent += len(request.entries)
             result.refused_by_peer += reply.refused
