@@ -28,10 +28,13 @@ WORKDIR /app
 COPY --from=build /app /app
 # Remove pip and everything that could install it again. The imports compile the modules of the standard library that a
 # node needs, because the base image has no compiled ones, and each start would compile them again.
+# The command `gossipcar` is the same as `python gossipcar.py`.
 RUN rm -rf /usr/local/bin/pip* /usr/local/lib/python3*/*-packages/* /usr/local/lib/python3*/ensurepip \
  && python -c 'import ctypes, dns.resolver, gossip.cli.run_node, gossip.frontends.memcached.connection' \
  && python -c 'import gossip.frontends.redis.connection, gossip.frontends.redis.scripts.interpreter' \
- && python gossipcar.py --version
+ && printf '#!/bin/sh\nexec python /app/gossipcar.py "$@"\n' > /usr/local/bin/gossipcar \
+ && chmod 755 /usr/local/bin/gossipcar \
+ && gossipcar --version
 
 # PYTHONUNBUFFERED writes log lines at once. PYTHONDONTWRITEBYTECODE: the file system may be read-only.
 # MALLOC_ARENA_MAX: with more arenas, the C library keeps more free memory.

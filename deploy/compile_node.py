@@ -2,7 +2,7 @@
 
 To keep the image small, the modules lack what the node never reads: docstrings, the annotations of functions and
 global variables, and asserts, which only narrow types. Tracebacks keep their files and line numbers.
-The Python client is left alone, because applications import it.
+The Python client is left alone, because applications import it. So is `leash.py`, which is started by its path.
 """
 
 import ast
@@ -29,7 +29,7 @@ def remove_annotations(module: ast.Module) -> None:
 
 def main(package: Path) -> None:
     for source in sorted(package.rglob("*.py")):
-        if not source.is_relative_to(package / "client"):
+        if not (source.is_relative_to(package / "client") or source == package / "cli" / "leash.py"):
             module = ast.parse(source.read_bytes(), source)
             remove_annotations(module)
             source.with_suffix(".pyc").write_bytes(_HEADER + marshal.dumps(compile(module, source, "exec", optimize=2)))

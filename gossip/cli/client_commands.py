@@ -53,7 +53,7 @@ def client_parser(
 
 def execute(args: Namespace) -> int:
     """Calls the command function `args.run` with a client. Maps client errors to a message and an exit status."""
-    url, token = args.url or os.environ.get("GOSSIPCAR_URL") or _own_port(), _read_token(args.token_file)
+    url, token = args.url or os.environ.get("GOSSIPCAR_URL") or _own_port(), read_token(args.token_file)
     try:
         # `cache` prints each warning once, also if a command makes many requests.
         client = Client(url, _TIMEOUT_SECONDS, token, on_warning=cache(warn))
@@ -81,7 +81,7 @@ def _own_port() -> str | None:
     return port if re.fullmatch("[1-9][0-9]*", port) else None
 
 
-def _read_token(flag: str | None) -> str | None:
+def read_token(flag: str | None) -> str | None:
     """Returns the first token in the file that `--token-file` or else GOSSIPCAR_TOKEN_FILE names; None without either.
 
     Skips empty lines and comments, so a node's CLIENT_TOKEN_FILE works too.

@@ -25,6 +25,7 @@ from gossip.cli import (
 )
 from gossip.cli.client_commands import NewParser
 from gossip.cli.source_argument import names_server, quote_unknown, without_passwords
+from gossip.parsing.spelling import most_similar
 
 
 def _declare_demo(new_parser: NewParser) -> None:
@@ -59,6 +60,22 @@ COMMANDS = {
     "doctor": ("Find problems with settings, DNS, ports, peers and clocks", _declare_doctor),
 }
 """Each command's summary, for the first 24 lines of `--help`, and the function that creates its parser."""
+
+_OTHER_NAMES = {
+    **dict.fromkeys(("set", "write"), "put"),
+    **dict.fromkeys(("read", "cat", "mget"), "get"),
+    **dict.fromkeys(("ls", "list", "scan"), "keys"),
+    **dict.fromkeys(("del", "rm", "remove", "unset"), "delete"),
+    **dict.fromkeys(("status", "info"), "stats or doctor"),
+    **dict.fromkeys(("health", "ping"), "doctor"),
+    **dict.fromkeys(("incr", "incrby"), "add"),
+    **dict.fromkeys(("expire", "touch"), "renew"),
+    **dict.fromkeys(("members", "nodes"), "peers"),
+    **dict.fromkeys(("dump", "backup"), "export"),
+    **dict.fromkeys(("load", "restore"), "import"),
+    "version": "--version",
+}
+"""For commands that people know from Redis, etcd, Consul and the shell: the command that does it here."""
 
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
 _IMPORT_ADVICE = {
@@ -99,6 +116,10 @@ def _run(argv: Sequence[str]) -> int:
     try:
         if argv[:1] == ["check"]:
             raise WrongUsage("to check a Redis server, run `import --check URL`; to check a node, run `doctor`")
+        if argv[:1] in (["start"], ["run"], ["serve"], ["server"]):
+            raise WrongUsage(f"there is no command {argv[0]!r}; to start a node, give only its flags")
+        if argv and argv[0] not in COMMANDS and (meant := _command_meant_by(argv[0])):
+            raise WrongUsage(f"there is no command {argv[0]!r}; did you mean {meant}?")
         parser = _parser(argv)
         args, unknown = parser.parse_known_args(argv)
         if unknown:
@@ -112,6 +133,11 @@ def _run(argv: Sequence[str]) -> int:
         return int(args.execute(args))
     except WrongUsage as error:
         return fail(without_passwords(str(error), argv), WRONG_USAGE)
+
+
+def _command_meant_by(typed: str) -> str | None:
+    """Returns the command that the user may have meant by an unknown one; None without an idea."""
+    return _OTHER_NAMES.get(typed.lower()) or most_similar(typed.lower(), COMMANDS, cutoff=0.7)
 
 
 def _explain_unknown(args: Namespace, unknown: Sequence[str], argv: Sequence[str]) -> str:

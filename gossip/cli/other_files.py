@@ -9,7 +9,13 @@ _EXCERPT_CHARACTERS = 60
 
 _FROM_REDIS = "start a Redis server with this file, and run `import redis://HOST:PORT`"
 
-_OTHER_FIELDS = rb'(?:[^"{}]|"(?:[^"\\]|\\.)*")*'
+_FROM_CONSUL = (
+    "a list of Consul's keys, whose values are base64; pipe it through "
+    "`jq 'map({key: .%s, value: {base64: (.%s // \"\")}}) | from_entries'`"
+)
+
+_STRING = rb'"(?:[^"\\]|\\.)*"'
+_OTHER_FIELDS = rb'(?:[^"{}]|%b)*' % _STRING
 """Matches JSON up to any field of the same object, but not into a nested one."""
 
 # What follows the opening brace of an export's objects. Any other object may be a seed file.
@@ -29,19 +35,19 @@ _KINDS = (
     (rb"PK\x03\x04", "a zip archive; pipe it through `funzip`, or unpack it"),
     (rb"7z\xbc\xaf", "a 7z archive; unpack it"),
     (rb"(?s).{257}ustar *\0", "a tar archive; unpack it, or pipe the output of `tar -xOf FILE`"),
+    (rb'\s*\[\s*\{\s*"key"\s*:\s*%b\s*,\s*"flags"\s*:' % _STRING, _FROM_CONSUL % ("key", "value")),
+    (rb'\s*\[\s*\{(?=%b"LockIndex")' % _OTHER_FIELDS, _FROM_CONSUL % ("Key", "Value")),
+    (rb"(?i)\s*\[\s*\{%b" % _HEADER, "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
     (
-        rb"(?i)\s*\[\s*\{(%b|%b)" % (_HEADER, _RECORD),
-        "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`",
-    ),
-    (
-        rb"(?i)\s*\{[ \t\r]*\n(%b|%b)" % (_HEADER, _RECORD),
+        rb"(?i)\s*\{[ \t\r]*\n%b" % _HEADER,
         "JSON with several lines for each object, as `jq .` writes it; pipe it through `jq -c .`",
     ),
     (rb"(?i)\s*\{(%b|%b)" % (_HEADER, _END_LINE), "a damaged part of one; export again"),
+    # Many programs write `key` and `value`, and some encode both. So no advice adds the header to such records.
     (
-        rb"(?i)\s*\{%b" % _RECORD,
-        'records without a header; add the first line {"format": "gossipcar-export", "version": 1} and the last line '
-        '{"end": true, "keys": N} for N records, or select the keys with `export --prefix`',
+        rb"(?i)\s*(\[\s*)?\{%b" % _RECORD,
+        "records without a header; if they are a part of an export, export again, and select the keys with --prefix; "
+        'if another program wrote them, decode its values, and write a seed file: one JSON object such as {"a": "1"}',
     ),
 )
 """Pairs of (pattern for the start of a file, what the file is and how to import it). The first match counts."""

@@ -5,11 +5,7 @@ Invariants:
   the warnings about settings, which are logged once, are whole sentences.
 - No log injection: text from peers, clients and exceptions cannot add lines. In logfmt, a value that is not a plain
   word is written as a JSON string: ASCII, without line breaks.
-- Repeats are suppressed: a repeated warning or error is written only the first time, so a permanent failure cannot fill
-  a disk. The repeats are counted, and `summarize_repeats` writes one line for them. Rejections of different commands,
-  or for different reasons, are not repeats of each other, nor are warnings about different limits or problems.
-- Recovery comes last: a recovery event (`log_recovery`) is written after the last line about its problem. Repeated
-  recovery events are suppressed like warnings.
+- No floods: a permanent failure cannot fill a disk, because `gossip.observability.repeats` holds its repeats back.
 
 `FaultReporter` counts the faults of peers and of the network by kind, and logs them.
 """
@@ -26,6 +22,7 @@ from collections.abc import Iterable
 from types import TracebackType
 
 from gossip.observability.output import LineWriter
+from gossip.observability.repeats import SUBJECT, RepeatFilter, Repeats
 
 SUMMARY_SECONDS = 60.0
 """Seconds between two summaries of suppressed log events (`LogHandler.summarize_repeats`)."""
@@ -34,22 +31,13 @@ MAX_CHARACTERS = 4096
 """Maximum length of one field's value in a log line. A longer value is truncated in the middle, because log collectors
 split lines of more than 16 KiB."""
 
-_MAX_KINDS = 100
-"""Limit on the distinct log messages that are tracked to suppress repeats. Beyond it, warnings count as repeats even
-if the texts that quote a client's input differ."""
-_STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName"}
+_STANDARD_FIELDS = {*vars(logging.makeLogRecord({})), "message", "asctime", "taskName", SUBJECT}
 """Attributes that every `LogRecord` has. Any other attribute came from `extra`, and is logged as a field."""
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")
 """Matches a logfmt value that needs no quotes: printable ASCII without space, quote, equals sign or backslash."""
 
 log = logging.getLogger("gossipcar.node")
 faults_log = logging.getLogger("gossipcar.faults")
-"""The logger for faults of peers. Repeats of its lines are suppressed at every level, because peers retry often."""
-
-
-def log_recovery(message: str, **fields: object) -> None:
-    """Logs that a problem has ended, such as a peer that answers again, after any suppressed warnings about it."""
-    faults_log.info(message, extra=fields)
 
 
 class Logfmt(logging.Formatter):
@@ -111,38 +99,24 @@ class LogHandler(logging.Handler):
         super().__init__()
         self.setFormatter(Json() if log_format == "json" else Logfmt())
         self.output = output
-        self._repeats: dict[tuple[object, ...], logging.LogRecord | None] = {}
-        """For each distinct message that was already logged: its latest suppressed repeat, or None if there is none.
-        The record's `count` field is the number of suppressed repeats."""
+        self._repeats = RepeatFilter()
 
     def emit(self, record: logging.LogRecord) -> None:
-        is_recovery = record.levelno < logging.WARNING and record.name == faults_log.name
-        if record.levelno < logging.WARNING and not is_recovery:
-            self._write(record)
-        elif not self._is_repeat(record):
-            if is_recovery:
-                self._write_repeats()
-            self._write(record)
+        lines = self._repeats.admit(record)
+        # Keep only the exception's text in a held record, because a traceback keeps all its frames alive.
+        if not lines and (error := _exception_of(record)):
+            record.error, record.exc_info = _describe(error), None
+        for line in lines:
+            self._write(_summary_of(line) if isinstance(line, Repeats) else line)
 
     def summarize_repeats(self) -> None:
-        """Logs one line for each message whose repeats were suppressed: the latest repeat, and the number of repeats.
-
-        A message that was not repeated since the last call is no longer tracked, so it is logged at once next time.
-        """
+        """Logs one line for each message whose repeats were held back."""
         self.acquire()
         try:
-            self._repeats = {kind: latest for kind, latest in self._repeats.items() if latest}
-            self._write_repeats()
+            for repeats in self._repeats.summarize():
+                self._write(_summary_of(repeats))
         finally:
             self.release()
-
-    def _write_repeats(self) -> None:
-        repeats = [latest for latest in self._repeats.values() if latest]
-        self._repeats = dict.fromkeys(self._repeats)
-        for latest in sorted(repeats, key=lambda record: record.created):
-            fields = {name: value for name, value in vars(latest).items() if name not in ("created", "msecs")}
-            # `fields` lacks the suppressed log record's timestamp, so the summary line shows the current time.
-            self._write(logging.makeLogRecord(fields))
 
     def _write(self, record: logging.LogRecord) -> None:
         try:
@@ -156,30 +130,14 @@ class LogHandler(logging.Handler):
         event = {"name": log.name, "levelname": "WARNING", "msg": message, "count": count}
         return self.format(logging.makeLogRecord(event)) + "\n"
 
-    def _is_repeat(self, record: logging.LogRecord) -> bool:
-        """Returns whether `record` repeats an earlier one's logger, level, message, exception type and cause.
 
-        If so, counts `record` as suppressed.
-        """
-        error = _exception_of(record)
-        kind = (record.name, record.levelno, str(record.msg), type(error), self._cause_of(record))
-        if kind not in self._repeats:
-            self._repeats[kind] = None
-            return False
-        # Keep only the exception's text in a suppressed log record, because a traceback keeps all its frames alive.
-        if error:
-            record.error, record.exc_info = _describe(error), None
-        record.count = getattr(record, "count", 1) + getattr(self._repeats[kind], "count", 0)
-        self._repeats[kind] = record
-        return True
-
-    def _cause_of(self, record: logging.LogRecord) -> tuple[object, ...]:
-        """Returns the fields that tell events with the same message apart, so that they are not taken for repeats."""
-        fields = vars(record)
-        text = fields.get("error") if "command" in fields else fields.get("problem")
-        # The text may quote a client's input. To bound the table, ignore its digits, and all of it in a full table.
-        text = re.sub("[0-9]+", "", str(text or "")) if len(self._repeats) < _MAX_KINDS else ""
-        return *map(fields.get, ("limit", "reason", "protocol", "command")), text
+def _summary_of(repeats: Repeats) -> logging.LogRecord:
+    """Returns the latest of some repeats as a record of the present, with their number and their times."""
+    fields = {name: value for name, value in vars(repeats.latest).items() if name not in ("created", "msecs")}
+    first, last = (
+        time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at)) for at in (repeats.first, repeats.latest.created)
+    )
+    return logging.makeLogRecord({**fields, "count": repeats.count, "first": first, "last": last})
 
 
 def configure(level: str, log_format: str, output: LineWriter) -> LogHandler:
@@ -218,6 +176,11 @@ def _log_uncaught(kind: type[BaseException], error: BaseException | None, trace:
         log.critical("a thread stopped because of an error", exc_info=(kind, error, trace))
 
 
+def log_expected(message: str, **fields: object) -> None:
+    """Logs a failure that is normal in a rollout, as information. Its repeats are held back like a warning's."""
+    faults_log.info(message, extra={SUBJECT: message, **fields})
+
+
 class FaultReporter:
     """Counts and logs faults of peers and of the network, by kind. Thread-safe.
 
@@ -227,16 +190,25 @@ class FaultReporter:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._counts: Counter[str] = Counter()
+        self._expected: Counter[str] = Counter()
+
+    def count(self, kind: str, count: int = 1, is_expected: bool = False) -> None:
+        """Counts faults like `report`, for a caller that logs them itself."""
+        with self._lock:
+            self._counts[kind] += count
+            self._expected[kind] += count if is_expected else 0
 
     def report(self, kind: str, detail: str, count: int = 1, is_expected: bool = False) -> None:
         """Counts `count` peer or network faults under the fixed phrase `kind`, and logs it with the error `detail`.
 
         A fault that `is_expected` during a rollout is logged as information, and any other as a warning.
         """
-        with self._lock:
-            self._counts[kind] += count
-        write = faults_log.info if is_expected else faults_log.warning
-        write(kind, extra={"error": detail} if count == 1 else {"error": detail, "count": count})
+        self.count(kind, count, is_expected)
+        fields = {"error": detail} if count == 1 else {"error": detail, "count": count}
+        if is_expected:
+            log_expected(kind, **fields)
+        else:
+            faults_log.warning(kind, extra=fields)
 
     def report_all(self, faults: Iterable[tuple[str, str, int]]) -> None:
         """Counts and logs several peer or network faults, each given as (fixed log message, error text, count)."""
@@ -257,3 +229,9 @@ class FaultReporter:
         """Number of peer and network faults since the node started, by their log message."""
         with self._lock:
             return dict(self._counts)
+
+    @property
+    def unexpected_counts(self) -> dict[str, int]:
+        """The part of `counts` that was logged as warnings."""
+        with self._lock:
+            return dict(self._counts - self._expected)

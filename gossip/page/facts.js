@@ -10,8 +10,10 @@ const FACTS = {
     ['Lag, p50', formatLag(stats.get('travelSecsP50'))],
     ['Lag, p99', formatLag(stats.get('travelSecsP99'))],
     ['Last sync', formatLastSync(stats.get('lastExchangeSecsAgo'))],
-    problemRow('Writes with too few acks', Number(stats.get('nUnackedWrites'))),
-    ...peerFaultRows(Number(stats.get('nPeerFaults')), Number(stats.get('nStrangerReqs'))),
+    problemRow('Writes with too few acks', stats, 'acks'),
+    problemRow('Problems with peers', stats, 'peers'),
+    // A new pod is a stranger until DNS lists it. The others are among the problems.
+    ...(Number(stats.get('nStrangerReqs')) ? [['Strangers refused', count(Number(stats.get('nStrangerReqs')))]] : []),
   ],
   'store-facts': (stats) => [
     ['Keys', count(Number(stats.get('entries')))],
@@ -25,9 +27,9 @@ const FACTS = {
   'command-facts': (stats) => [
     ['Hit rate', formatHitRate(Number(stats.get('nCacheHits')), Number(stats.get('nCacheMisses')))],
     ['Atomic', count(Number(stats.get('nAtomicCommands')))],
-    failureRow('Atomic, failed', stats.get('failedAtomicCommands')),
-    failureRow('Atomic, fell back', stats.get('atomicFallbacks')),
-    failureRow('Refused', stats.get('refusedCommands')),
+    problemRow('Atomic, failed', stats, 'failedAtomicCommands'),
+    problemRow('Atomic, fell back', stats, 'atomicFallbacks'),
+    problemRow('Refused', stats, 'refusedCommands'),
   ],
   'pubsub-facts': (stats) => [
     ['Subscriptions', count(Number(stats.get('subscriptions')))],
@@ -45,20 +47,14 @@ function showFacts(stats) {
   }
 }
 
-const problemRow = (label, times) => [label, count(times), times > 0];
-
-/** Returns the rows for faults of peers. Refused strangers are no problem: a new pod is one until DNS lists it. */
-function peerFaultRows(faults, strangers) {
-  const problems = problemRow('Problems with peers', faults - strangers);
-  return strangers ? [problems, ['Strangers refused', count(strangers)]] : [problems];
-}
-
-/** Returns the row for a list such as `redis lpush:5,redis xadd:2`: the total, and the first three names. */
-function failureRow(label, list) {
-  const items = [...list.matchAll(/([^ ,]+):(\d+)/g)];
-  const total = items.reduce((sum, [, , times]) => sum + Number(times), 0);
-  const names = items.slice(0, 3).map(([, name]) => name).join(', ');
-  return [label, total ? `${count(total)} (${names}${items.length > 3 ? ', …' : ''})` : '0', total > 0];
+/** Returns the row for one subject of the statistic `problems`: the total, the latest three causes, and the latest time. */
+function problemRow(label, stats, subject) {
+  const problems = JSON.parse(stats.get('problems') || '[]').filter((problem) => problem.subject === subject);
+  if (!problems.length) return [label, '0'];
+  const total = problems.reduce((sum, problem) => sum + problem.count, 0);
+  const kinds = problems.slice(0, 3).map(({ kind }) => kind).join(', ') + (problems.length > 3 ? ', …' : '');
+  const ago = problems[0].secsAgo ? `${formatDuration(problems[0].secsAgo)} ago` : 'just now';
+  return [label, `${count(total)} (${kinds}; last ${ago})`, problems.some((problem) => problem.current)];
 }
 
 /** The subject and the remedy of each limit, by its label. The node fills them in from `near_limit.py`. */

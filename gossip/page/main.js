@@ -39,6 +39,7 @@ function showNode(stats, peers) {
   showFacts(stats);
   if (listing.rows.length) refreshExpiries().then(showKeys); // their TTLs count down
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
+  byId('not-ready').classList.toggle('plain', stats.get('stalled') === 'no');
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));

@@ -10,6 +10,7 @@ const STATES = {
   unknown: { shape: 'circle', words: 'not known yet' },
   starting: { shape: 'diamond', words: 'starting' },
   leaving: { shape: 'square', words: 'stopping' },
+  left: { shape: 'square', words: 'stopped' },
   silent: { shape: 'cross', words: 'no answer' },
 };
 
@@ -19,10 +20,10 @@ const STATE_KEYS = { 'in sync': 'same', different: 'other' };
 /** Converts a `/peers` report to one numbered list, sorted by address, of the peers and the addresses without contact. */
 function peersOf(report) {
   const heard = report.peers.map((peer) => ({ ...peer, podName: peer.name, name: peer.address || peer.origin, state: stateOf(peer) }));
-  const silent = new Set(report.noAnswer);
+  const states = new Map([...report.noAnswer.map((address) => [address, 'silent']), ...(report.left || []).map((address) => [address, 'left'])]);
   const gone = new Map(report.lastSeen.map(({ address, name, lastExchangeSecsAgo }) => [address, { podName: name, lastExchangeSecsAgo }]));
   const notHeard = report.notHeard.map((address) =>
-    ({ ...gone.get(address), name: address, address, state: silent.has(address) ? 'silent' : 'unknown' }));
+    ({ ...gone.get(address), name: address, address, state: states.get(address) || 'unknown' }));
   const order = new Intl.Collator('en', { numeric: true });
   const all = [...heard, ...notHeard].sort((a, b) => order.compare(a.name, b.name));
   return all.map((peer, index) => ({ ...peer, number: index + 1 }));
@@ -51,8 +52,8 @@ const stateOf = (peer) => STATE_KEYS[peer.syncState] || peer.syncState;
 
 const inState = (peers, state) => peers.filter((peer) => peer.state === state).length;
 
-/** Returns the number of peers that are expected to be in sync: all except the ones that are shutting down. */
-const expected = (peers) => peers.length - inState(peers, 'leaving');
+/** Returns the number of peers that are expected to be in sync: all except the ones that are stopping or have stopped. */
+const expected = (peers) => peers.length - inState(peers, 'leaving') - inState(peers, 'left');
 
 /** Returns whether a peer has a lasting difference or doesn't answer. The other states are normal. */
 const hasProblem = (peers) => peers.some((peer) => peer.state === 'other' || peer.state === 'silent');
@@ -61,7 +62,7 @@ const hasProblem = (peers) => peers.some((peer) => peer.state === 'other' || pee
 function verdictOf(peers) {
   const same = inState(peers, 'same'), silent = inState(peers, 'silent'), all = expected(peers);
   if (!peers.length) return ['plain', 'No peers yet'];
-  if (!all) return ['warn', 'All peers are stopping'];
+  if (!all) return ['plain', inState(peers, 'leaving') ? 'All peers are stopping' : 'All peers have stopped'];
   if (same === all) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
   const share = `${count(same)} of ${pluralize(all, 'peer')} in sync`;
   if (!hasProblem(peers)) return [same ? 'good' : 'plain', `${share}, none out of sync`];

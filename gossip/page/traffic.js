@@ -1,5 +1,5 @@
 'use strict';
-// Sparklines of the traffic in the last two minutes, as rates computed from counters.
+// Sparklines of the traffic since the page was opened, for up to two minutes, as rates computed from counters.
 
 const SHOWN_SECONDS = 120;
 const WIDTH = 240, HEIGHT = 56;
@@ -44,7 +44,7 @@ function showTraffic(now) {
     const segments = segmentsOf(samples[line], now, top);
     set(picture.children[0], { d: segments.map(areaUnder).join('') });
     set(picture.children[1], { d: segments.map(lineThrough).join('') });
-    const description = `${LINES[line].title}: ${formatRate(latest)} per second now, at most ${formatRate(peak)} in the last two minutes`;
+    const description = `${LINES[line].title}: ${formatRate(latest)} per second now, at most ${formatRate(peak)} in the time shown`;
     set(picture, { 'aria-label': description });
     setText(element.lastChild, `max. ${formatRate(peak)}/s`);
   });

@@ -84,7 +84,7 @@ class Store:
         self._counter_buffer = counters = CounterBuffer(table)
         self._counter_keys = counters.shards.counter_keys
         self._lru = LruIndex(table)
-        self.census = CacheCensus(self._lru, cache_prefixes)
+        self.census = CacheCensus(self._lru, cache_prefixes, self.clock)
         self.extension = ExtensionSlot(table)
         self.capacity = Capacity(table, self.tombstones, self._lru, self._counter_keys, self.extension)
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters, self.changes)

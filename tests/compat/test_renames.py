@@ -41,9 +41,9 @@ def test_only_a_pod_of_the_same_deployment_waits(version, old_pods, uses_tls, tm
                 assert not renamed.is_ready()
                 assert renamed.stats()["notReadyBecause"] in [
                     f"this node's CLUSTER_NAME is 'new', but the peer at 127.0.0.1:{pod.peer_port} has the map of "
-                    "Deployment shop under another name; restore the name, which `gossipcar stats` in that pod shows "
-                    "as `cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until then, this "
-                    "node waits (BOOTSTRAP_POLICY=strict)"
+                    "Deployment shop under another name; restore the name, which `python gossipcar.py stats` in that "
+                    "pod shows as `cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until "
+                    "then, this node waits (BOOTSTRAP_POLICY=strict)"
                     for pod in old
                 ]
         with start("shop-6b7c8d9f4-q7w8z", old[0].stats()["cluster"], old) as restored:

@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 from gossip.cli.doctor import Finding, ok, warning, wrong
+from gossip.cli.doctor.node import ExaminedNode
 from gossip.clock import MICROS, wall_micros
 from gossip.config.settings import Settings
 from gossip.observability.logs import FaultReporter
@@ -21,6 +22,7 @@ from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
 from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
+from gossip.sync.peers.health import SILENCE_KINDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient, TimedReply, id_question, parse_stats
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness, ask_readiness
@@ -79,12 +81,15 @@ class NameLookup:
         """The distinct peer addresses: the IP addresses in PEERS, and the addresses that `check` has resolved."""
         return list(dict.fromkeys(self._found))
 
-    def check(self) -> Iterator[Finding]:
-        """Resolves each host name in PEERS and SERVICE_DNS_NAME, and yields the doctor's diagnoses of the lookups."""
+    def check(self, is_new_pod: bool = False) -> Iterator[Finding]:
+        """Resolves each host name in PEERS and SERVICE_DNS_NAME, and yields the doctor's diagnoses of the lookups.
+
+        `is_new_pod` says that DNS need not list this pod yet.
+        """
         for host in dict.fromkeys(peer.host for peer in self._named):
             yield self._check_host(host)
         if self._settings.service_dns_name:
-            yield from self._check_service(self._settings.service_dns_name)
+            yield from self._check_service(self._settings.service_dns_name, is_new_pod)
         elif not self._settings.peers:
             yield warning(
                 "names", "the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
@@ -103,7 +108,7 @@ class NameLookup:
         hosts = list(dict.fromkeys(address.host for address in discovery.addresses))
         return ok(subject, f"{_abbreviate_hosts(hosts)}, {duration}")
 
-    def _check_service(self, name: str) -> Iterator[Finding]:
+    def _check_service(self, name: str, is_new_pod: bool) -> Iterator[Finding]:
         subject = f"name {name}"
         try:
             resolver = self._resolver()
@@ -119,12 +124,16 @@ class NameLookup:
         self._found += discovery.addresses
         yield _check_records(name, discovery, _duration_since(start))
         own = self._settings.my_pod_ip
-        if own and discovery.addresses and not any(is_own_host(address.host, own) for address in discovery.addresses):
+        if not (own and discovery.addresses) or any(is_own_host(address.host, own) for address in discovery.addresses):
+            return
+        missing = f"this node's address, {own} (MY_POD_IP), is not among them"
+        if is_new_pod:
+            yield ok(subject, f"{missing} yet: DNS may list a new pod up to a minute late")
+        else:
             yield warning(
                 subject,
-                f"this node's address, {own} (MY_POD_IP), is not among them, so peers can't find this node: the "
-                "Service needs `clusterIP: None`, `publishNotReadyAddresses: true`, and a selector that matches this "
-                "pod",
+                f"{missing}, so peers can't find this node: the Service needs `clusterIP: None`, "
+                "`publishNotReadyAddresses: true`, and a selector that matches this pod",
             )
 
 
@@ -202,21 +211,24 @@ class PeerCheck:
         question = id_question(self._settings.cluster_name, secrets.randbits(64), wall_micros())
         return self._client.send(address, with_padding(question, padding_bytes), _TIMEOUT_SECONDS)
 
-    def check_all(self, addresses: Sequence[Address], local_node_id: int | None) -> Iterator[Finding]:
+    def check_all(
+        self, addresses: Sequence[Address], local_node_id: int | None, node: ExaminedNode | None
+    ) -> Iterator[Finding]:
         """Checks the peers at `addresses` in parallel, and yields a line of the doctor's report for each.
 
-        `local_node_id` is the ID of the node that runs on this machine, or None if there is none.
+        `local_node_id` is the ID of the node that runs on this machine, or None if there is none. `node` is
+        that node, if it has given the doctor its reports.
         """
         if len(addresses) > _MAX_PEERS:
             yield ok("peers", f"checking {_MAX_PEERS} of {len(addresses)}, chosen at random")
             addresses = random.sample(addresses, _MAX_PEERS)
         with ThreadPoolExecutor(_THREADS) as pool:
-            yield from pool.map(lambda address: self._check(address, local_node_id), addresses)
+            yield from pool.map(lambda address: self._check(address, local_node_id, node), addresses)
 
-    def _check(self, address: Address, local_node_id: int | None) -> Finding:
+    def _check(self, address: Address, local_node_id: int | None, node: ExaminedNode | None) -> Finding:
         subject = f"peer {address}"
         if problem := connection_problem(address):
-            return wrong(subject, problem)
+            return self._judge_silence(address, problem, node)
         try:
             reply = self.contact(address)
         except OtherCluster:
@@ -225,20 +237,28 @@ class PeerCheck:
                 subject, f"belongs to another cluster than {name!r} (its log names it): {OTHER_CLUSTER_ADVICE}"
             )
         except NotAdmitted:
-            return warning(
+            return (ok if node and node.is_new else warning)(
                 subject,
                 "admits only addresses that its discovery lists, and the doctor's is not among them: DNS may list this "
                 "pod up to a minute late; a proxy or source NAT hides the doctor's address, but nodes with MY_POD_IP "
                 "still sync",
             )
         except PeerFault as fault:
-            return wrong(subject, self.explain(address, fault))
+            problem = self.explain(address, fault)
+            is_silent = fault.kind in SILENCE_KINDS and problem != SMALL_MESSAGES_ONLY
+            return self._judge_silence(address, problem, node) if is_silent else wrong(subject, problem)
         if reply.message.sender.node_id == local_node_id:
             return ok(subject, "the node that runs here")
-        self._answers[reply.message.sender.node_id] = address, reply.message.stats
-        if self._loses_large_messages(address):
-            return wrong(subject, SMALL_MESSAGES_ONLY)
+        if not reply.message.sender.leaving:
+            self._answers[reply.message.sender.node_id] = address, reply.message.stats
+            if self._loses_large_messages(address):
+                return wrong(subject, SMALL_MESSAGES_ONLY)
         return check_reply(subject, reply, self._settings)
+
+    def _judge_silence(self, address: Address, problem: str, node: ExaminedNode | None) -> Finding:
+        """Returns the error `problem`, unless the running node knows that no answer is due from the address."""
+        excuse = node.excuse_silence(address, is_from_service=bool(self._settings.service_dns_name)) if node else ""
+        return ok(f"peer {address}", excuse) if excuse else wrong(f"peer {address}", problem)
 
     def _loses_large_messages(self, address: Address) -> bool:
         """Returns whether a large request to a peer times out, or a large response, for which its metrics stand in."""

@@ -1,26 +1,17 @@
 """The doctor's port checks: whether a node already listens on each configured port, or else could bind the port.
 
-If a node serves the client port, the doctor also fetches the node's reports, and checks them with `reports.py` and
-`usage.py`.
+If a node serves the client port, the doctor also examines that node (`node.py`).
 """
 
 import errno
 import socket
 from collections.abc import Iterator
 from functools import partial
-from typing import Any
 
 from gossip.cli.doctor import OK, Finding, ok, warning, wrong
-from gossip.cli.doctor.causes import HERE, check_cpu
+from gossip.cli.doctor.node import ExaminedNode
 from gossip.cli.doctor.peers import PeerCheck, connection_problem
-from gossip.cli.doctor.reports import (
-    check_agreement,
-    check_readiness,
-    check_releases,
-    check_store,
-)
-from gossip.cli.doctor.usage import check_growth
-from gossip.client import Client, GossipcarError, RequestRefused
+from gossip.client import GossipcarError, RequestRefused
 from gossip.config.settings import FALLBACK_CLIENT_PORT, Settings
 from gossip.frontends.limits import PEER_LIMITS
 from gossip.net.http.request import Endpoint
@@ -61,16 +52,19 @@ class PortCheck:
         self._peers = peers
         self.node_id: int | None = None
         """The ID of the node that listens on the peer port, if one does."""
-        self.stats: dict[str, str] = {}
-        """The statistics of the node that listens on the client port; empty if the doctor got none."""
-        self.peer_count: int | None = None
-        """The number of running peers of the node on the client port; None unless that node is ready."""
+        self.node: ExaminedNode | None = None
+        """The node that listens on the client port, if it has given the doctor its reports."""
         self._serves_clients = False
         """Whether a node listens on the client port."""
         self._serves_peers = False
         """Whether a node listens on the peer port."""
         self.has_other_settings = False
         """Whether the node on the client port was started with other settings than the doctor's."""
+
+    @property
+    def stats(self) -> dict[str, str]:
+        """The statistics of the node that listens on the client port; empty if the doctor got none."""
+        return self.node.stats if self.node else {}
 
     @property
     def node_runs(self) -> bool:
@@ -117,25 +111,16 @@ class PortCheck:
         for port in filter(None, (settings.client_port, fallback)):
             subject, url = f"CLIENT_PORT {port}", f"http://{f'[{host}]' if ':' in host else host}:{port}"
             try:
-                reports = _query_node(url, self._token())
-            except RequestRefused as refused:
-                self._serves_clients = True
-                yield warning(subject, f"a node runs here, but it refused the doctor's request: {refused}")
-                return
-            if reports:
-                self._serves_clients = True
+                self.node = ExaminedNode(url, self._token())
+            except GossipcarError as error:
+                if not (isinstance(error, RequestRefused) and error.status == 401):
+                    continue
+                yield warning(subject, f"a node runs here, but it refused the doctor's request: {error}")
+            else:
                 yield ok(subject, f"a node runs here, at {url}")
-                stats, peers = reports
-                self.stats = stats
-                if not stats.get("notReadyBecause"):
-                    self.peer_count = sum(not peer["leaving"] for peer in peers["peers"])
-                yield from check_readiness(stats)
-                yield from check_store(stats)
-                yield check_agreement(peers)
-                yield from check_releases(peers)
-                yield from check_cpu(HERE, stats)
-                yield from check_growth(stats, url, self._token())
-                return
+                yield from self.node.check()
+            self._serves_clients = True
+            return
         yield self._try_port("CLIENT_PORT", fallback)
 
     def _check_peer_port(self) -> Finding:
@@ -218,23 +203,3 @@ def _port_advice(error: BaseException | None, name: str) -> str:
     if isinstance(error, OSError) and error.errno == errno.EADDRNOTAVAIL:
         return f"set an address of this machine as {'CLIENT_HOST' if name in _CLIENT_PORTS else 'PEER_HOST'}"
     return f"stop the program that uses it, or choose another {name}"
-
-
-def _query_node(url: str, token: str | None) -> tuple[dict[str, str], dict[str, Any]] | None:
-    """Returns a node's statistics and its report on its peers, or None if no node serves clients at this URL.
-
-    Raises RequestRefused if the node requires another token.
-    """
-    try:
-        with Client(url, _TIMEOUT_SECONDS, token) as client:
-            # The peer port rejects `GET /stats`, so a peer port is not mistaken for the client port.
-            stats = client.stats()
-            peers = client.peers()
-    except RequestRefused as refused:
-        if refused.status == 401:
-            raise
-        return None
-    except GossipcarError:
-        return None
-    is_node = all(stats.get(name, "").isdecimal() for name in ("bytes", "entries")) and "notHeard" in peers
-    return (stats, peers) if is_node else None

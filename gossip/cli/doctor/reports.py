@@ -1,10 +1,13 @@
 """The doctor's checks of a running node's `/stats` and `/peers` reports: memory, failed commands, acks and peers."""
 
+import json
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
-from gossip.cli.doctor import Finding, ok, warning, wrong
+from gossip.cli.doctor import OK, WARNING, Finding, ok, warning, wrong
+from gossip.cli.progress import count
 from gossip.observability.near_limit import WARN_FROM
+from gossip.sync.peers.health import SILENCE_KINDS
 from gossip.sync.peers.peer_stats import LASTING_SECONDS, SyncState
 
 _NEARLY_FULL = 0.9
@@ -12,6 +15,7 @@ _NEARLY_FULL = 0.9
 _SQUEEZING = 0.25
 """Fraction of the store's capacity from which values that can't be evicted squeeze the others out, as in the alert
 GossipcarSessionsAtRisk."""
+_SILENT_PEERS = "docs/runbook.md#gossipcarpeerportclosed"
 _NAMED_PEERS = 5
 """The most peers that one line of the doctor's report names."""
 
@@ -50,39 +54,74 @@ def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
     """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready,
     or that it has started without the map.
 
-    It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data.
+    It is an error if BOOTSTRAP_POLICY=strict keeps the node from starting without its peers' data. An ordinary start
+    is no problem.
     """
     if reason := stats.get("notReadyBecause"):
-        finding = wrong if "BOOTSTRAP_POLICY" in reason else warning
+        finding = wrong if "BOOTSTRAP_POLICY" in reason else ok if stats.get("stalled") == "no" else warning
         yield finding("readiness", f"the node here is not ready: {reason}")
     if reason := stats.get("incompleteBecause"):
         advice = "see docs/runbook.md#gossipcarstartedwithoutmap"
         yield warning("readiness", f"the node here may have started without the whole map: {reason}; {advice}")
 
 
+class _Recency(NamedTuple):
+    """Whether a counted problem is current, and the words for its time."""
+
+    level: str
+    since: str
+
+
+def _recency(stats: Mapping[str, str], subject: str, kind: str | None = None) -> _Recency:
+    """Returns the recency of one subject in the statistic `problems`. Nodes before 0.12.0 don't date their problems."""
+    problems = json.loads(stats.get("problems", "[]"))
+    latest = next((each for each in problems if each["subject"] == subject and kind in (None, each["kind"])), None)
+    if latest is None:
+        return _Recency(WARNING, "since it started")
+    return _Recency(
+        WARNING if latest["current"] else OK, f"since it started, most recently {latest['secsAgo']:,} s ago"
+    )
+
+
 def check_refusals(stats: Mapping[str, str], suspects: str) -> Iterator[Finding]:
-    """Yields warnings if a node's statistics show rejected commands, writes with too few acks, or unknown senders.
+    """Yields a finding if a node's statistics show rejected commands, or writes with too few acks.
 
     Applications may not notice these failures. Nodes before 0.6.0 don't report these statistics. `suspects` says
     what to check if acks were missing.
     """
     if refused := stats.get("refusedCommands"):
         counts = (item.rpartition(":") for item in refused.split(","))
-        commands = ", ".join(f"{command} ({count})" for command, _, count in counts)
-        yield warning(
+        commands = ", ".join(f"{command} ({times})" for command, _, times in counts)
+        level, since = _recency(stats, "refusedCommands")
+        yield Finding(
+            level,
             "commands",
-            f"the node here has refused commands since it started: {commands}. Client libraries may swallow the "
+            f"the node here has refused commands {since}: {commands}. Client libraries may swallow the "
             "error, so a lock or a rate limit may not work: see docs/runbook.md#gossipcarcommandsrefused",
         )
-    if (unacked := stats.get("nUnackedWrites", "0")) != "0":
-        writes = "1 write" if unacked == "1" else f"{unacked} writes"
-        yield warning(
+    if unacked := int(stats.get("nUnackedWrites", "0")):
+        level, since = _recency(stats, "acks")
+        yield Finding(
+            level,
             "acks",
-            f"the node here has answered {writes} with too few acks since it started, so other pods may have returned "
-            f"old values: if the number grows while no pod starts or stops, check {suspects}",
+            f"the node here has answered {count(unacked, 'write')} with too few acks {since}, so other pods may have "
+            f"returned old values: if the number grows while no pod starts or stops, check {suspects}",
         )
+
+
+def check_faults(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields a finding for each kind of peer fault that a node has logged. The lines `peer` show a current silence."""
+    for problem in json.loads(stats.get("problems", "[]")):
+        kind = problem["kind"]
+        if problem["subject"] == "peers" and not (problem["current"] and kind in SILENCE_KINDS):
+            level, since = _recency(stats, "peers", kind)
+            advice = ": look it up in docs/runbook.md#what-the-doctor-finds" if level == WARNING else ""
+            yield Finding(
+                level, "faults", f"the node here has had `{kind}` {count(problem['count'], 'time')} {since}{advice}"
+            )
     if (strangers := stats.get("nStrangerReqs", "0")) != "0":
-        yield warning(
+        # Since 0.12.0, `problems` has those that were no new pods.
+        yield (ok if "problems" in stats else warning)(
             "strangers",
             f"the node here has refused requests from addresses that discovery didn't list ({strangers}): that is "
             "normal while a pod starts; otherwise, look for `stranger refused` in the log",
@@ -90,28 +129,20 @@ def check_refusals(stats: Mapping[str, str], suspects: str) -> Iterator[Finding]
 
 
 def check_atomic_commands(stats: Mapping[str, str], suspects: str) -> Iterator[Finding]:
-    """Yields a warning for each way in which the running node's atomic commands have failed or fallen back.
+    """Yields a finding for each way in which the running node's atomic commands have failed or fallen back.
 
     `suspects` says what to check if peers were too slow.
     """
-    for count, cause in _counts_and_causes(stats.get("failedAtomicCommands", ""), suspects):
-        yield warning(
-            "atomic",
-            f"{count} of {stats['nAtomicCommands']} atomic commands have failed since the node here started, because "
-            f"{cause}",
-        )
-    for count, cause in _counts_and_causes(stats.get("atomicFallbacks", ""), suspects):
-        yield warning(
-            "atomic",
-            f"{count} commands such as INCR or DEL were not atomic since the node here started, because {cause}",
-        )
-
-
-def _counts_and_causes(stat: str, suspects: str) -> Iterator[tuple[str, str]]:
-    """Yields the count and the cause in words for each item of a `label:count,...` field of `/stats`."""
-    for item in filter(None, stat.split(",")):
-        label, _, count = item.partition(":")
-        yield count, _ATOMIC_FAILURES.get(label, label).replace("{suspects}", suspects)
+    effects = {
+        "failedAtomicCommands": f"of {stats.get('nAtomicCommands')} atomic commands have failed at the node here",
+        "atomicFallbacks": "commands such as INCR or DEL were not atomic at the node here",
+    }
+    for name, effect in effects.items():
+        for item in filter(None, stats.get(name, "").split(",")):
+            label, _, times = item.partition(":")
+            cause = _ATOMIC_FAILURES.get(label, label).replace("{suspects}", suspects)
+            level, since = _recency(stats, name, label)
+            yield Finding(level, "atomic", f"{times} {effect} {since}, because {cause}")
 
 
 def check_releases(report: dict[str, Any]) -> Iterator[Finding]:
@@ -130,14 +161,21 @@ def _peer_name(peer: Mapping[str, str]) -> str:
 
 
 def check_agreement(report: dict[str, Any]) -> Finding:
-    """Checks whether a node has a lasting difference with a peer, given its `/peers` report. Ignores leaving peers."""
+    """Checks a node's `/peers` report for failing peers and for lasting differences. Ignores leaving peers."""
     subject, node = "sync", "the node here"
     peers = [peer for peer in report["peers"] if not peer["leaving"]]
-    if not peers and report["notHeard"]:
-        unheard = f"reaches none of the {len(report['notHeard'])} peers that it knows"
-        return warning(subject, f"{node} {unheard}: see the lines about them below")
+    failing = report.get("noAnswer", [])
+    unheard = [address for address in report["notHeard"] if address not in report.get("left", ())]
+    if failing:
+        pods = {peer["address"]: peer.get("name") for peer in report.get("lastSeen", ())}
+        names = ", ".join(f"{pods[at]} at {at}" if pods.get(at) else at for at in failing[:_NAMED_PEERS])
+        share = f"{len(failing)} of {len(peers) + len(unheard)} peers"
+        return warning(subject, f"{node} gets no valid answer from {share} ({names}): see {_SILENT_PEERS}")
+    if not peers and unheard and "left" not in report:
+        problem = f"reaches none of the {len(unheard)} peers that it knows"
+        return warning(subject, f"{node} {problem}: see the lines about them below")
     if not peers:
-        return ok(subject, f"{node} has no peers to sync with")
+        return ok(subject, f"{node} has no peers to sync with{' yet' if unheard else ''}")
     advice = "see docs/runbook.md#gossipcarnotagreeing"
     if "inSync" not in report:
         peers = [*map(_with_sync_state, peers)]

@@ -5,21 +5,23 @@ Each finding is printed immediately, because some checks take seconds.
 
 import importlib.util
 import ipaddress
-import json
 import logging
 import os
 import platform
 import threading
+from argparse import Namespace
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
-from gossip.cli import DONE, NEGATIVE, write_line
-from gossip.cli.client_commands import NewParser
+from gossip.cli import DONE, NEGATIVE, WrongUsage, write_line
+from gossip.cli.client_commands import NewParser, read_token
 from gossip.cli.doctor import WARNING, WRONG, Finding, ok, warning, wrong
-from gossip.cli.doctor.causes import check_cpu, check_wait_numbers, compare_settings, is_throttled
+from gossip.cli.doctor.causes import HERE, check_cpu, check_wait_numbers, compare_settings, is_throttled
+from gossip.cli.doctor.node import ExaminedNode
 from gossip.cli.doctor.peers import NameLookup, PeerCheck, bind_problem, is_own_host
 from gossip.cli.doctor.ports import PortCheck
-from gossip.cli.doctor.reports import check_atomic_commands, check_refusals
+from gossip.cli.doctor.reports import check_atomic_commands, check_faults, check_refusals
+from gossip.client import GossipcarError, RequestRefused
 from gossip.config.setting_warnings import find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
@@ -39,19 +41,26 @@ def declare_doctor(new_parser: NewParser) -> None:
     """Declares `gossipcar doctor`, which takes the flags of a node."""
     text = (
         "Check the settings, DNS, ports, peers and clocks of a node, and say how to fix problems. Run it with the "
-        "flags and environment of the node, before the node starts or beside it. It changes nothing."
+        "flags and environment of the node, before the node starts or beside it. With --url, it examines a running "
+        "node from outside, which shows less. It changes nothing."
     )
     command = new_parser(text, "0 nothing is wrong; 1 a check found a problem; 2 wrong usage")
+    command.add_argument(
+        "--url", help="URL of the node to examine from outside [GOSSIPCAR_URL, if no setting is given]"
+    )
+    command.add_argument(
+        "--token-file", metavar="FILE", help="with a URL: file whose first line is the token [GOSSIPCAR_TOKEN_FILE]"
+    )
     add_flags(command)
-    command.set_defaults(execute=lambda args: run_doctor(vars(args)))
+    command.set_defaults(execute=run_doctor)
 
 
-def run_doctor(flags: Mapping[str, str | None]) -> int:
+def run_doctor(args: Namespace) -> int:
     """Runs `gossipcar doctor`: prints each check's result and a summary. Returns exit status 1 on errors, else 0."""
     # Silence the log output of the node's modules, because the doctor's report shows the same problems.
     logging.basicConfig(handlers=[logging.NullHandler()])
     findings = []
-    for finding in _findings(flags):
+    for finding in _choose_checks(args):
         write_line(str(finding))
         findings.append(finding)
     is_wrong = any(finding.level == WRONG for finding in findings)
@@ -72,12 +81,54 @@ def _summarize(findings: Sequence[Finding]) -> str:
     return "; ".join(filter(None, parts)) or "nothing is wrong"
 
 
-def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
+def _choose_checks(args: Namespace) -> Iterator[Finding]:
+    """Yields the findings about the node at --url, or else with the given settings, or else at GOSSIPCAR_URL."""
+    flags, url = vars(args), os.environ.get("GOSSIPCAR_URL")
+    if args.url:
+        if flag := next((setting.flag for setting in SETTINGS if flags[setting.field] is not None), None):
+            raise WrongUsage(f"give either --url, or a node's flags such as {flag}")
+        yield from _check_from_outside(args.url, read_token(args.token_file))
+        return
     try:
         settings = load_settings(flags, os.environ)
     except SettingError as error:
         yield wrong("settings", str(error))
         return
+    if url and not settings.explicit:
+        yield from _check_from_outside(url, read_token(args.token_file))
+        return
+    if args.token_file:
+        raise WrongUsage("--token-file needs --url; with a node's settings, give --client-token-file")
+    if url:
+        yield ok("GOSSIPCAR_URL", "not used, because a node's settings are given; to examine that node, write --url")
+    yield from _check_beside(settings)
+
+
+def _check_from_outside(url: str, token: str | None) -> Iterator[Finding]:
+    try:
+        node = ExaminedNode(url, token)
+    except ValueError as error:
+        raise WrongUsage(str(error)) from None
+    except GossipcarError as error:
+        if isinstance(error, RequestRefused) and error.status == 401:
+            advice = "name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE"
+            yield warning("node", f"nothing was checked, because {error}; {advice}")
+        else:
+            yield wrong("node", str(error))
+        return
+    yield ok("node", f'{node.stats.get("name") or "a node"} answers; "{HERE}" below is that node')
+    yield from node.check()
+    yield from node.warnings()
+    yield from node.failing_peers(checked=())
+    yield from _check_causes(shared_values_in(node.stats), node, peers={})
+    yield ok(
+        "not checked",
+        "its ports, limits of the host, DNS, and its peers' settings and clocks: for these, run the doctor beside the "
+        "node, with its settings",
+    )
+
+
+def _check_beside(settings: Settings) -> Iterator[Finding]:
     yield check_settings(settings)
     yield check_python(settings)
     yield check_open_files(settings)
@@ -96,44 +147,47 @@ def _findings(flags: Mapping[str, str | None]) -> Iterator[Finding]:
     if not ports.node_runs:
         yield _NO_NODE
     # A running node knows better: it may have other settings than the doctor, or another container.
-    if "warnings" in ports.stats:
-        yield from (warning(each["subject"], each["text"]) for each in json.loads(ports.stats["warnings"]))
+    if ports.node and "warnings" in ports.stats:
+        yield from ports.node.warnings()
     else:
         yield from _own_warnings(settings, ignored_input)
         yield from (warning("certificate", expiry.warning) for expiry in peers.credentials.expiries())
+    others: list[Address] = []
     if not ports.has_other_settings:  # otherwise, findings about the doctor's settings would contradict the node
         yield from check_scripts(settings)
-        yield from _check_peers(settings, peers, ports.node_id)
-    yield from _check_causes(settings, ports, peers.stats)
+        names = NameLookup(settings)
+        yield from names.check(is_new_pod=bool(ports.node and ports.node.is_new))
+        yield from check_waits(settings, names.addresses)
+        others = [address for address in names.addresses if not _is_own(address, settings)]
+        yield from peers.check_all(others, ports.node_id, ports.node)
+        if names.addresses and not others:
+            yield ok("peers", "no other nodes found yet")
+    if ports.node:
+        yield from ports.node.failing_peers(checked=others)
+    own = shared_values_in(ports.stats) if ports.node else shared_values(settings)
+    yield from _check_causes(own, ports.node, peers.stats)
 
 
-def _check_peers(settings: Settings, peers: PeerCheck, local_node_id: int | None) -> Iterator[Finding]:
-    names = NameLookup(settings)
-    yield from names.check()
-    yield from check_waits(settings, names.addresses)
-    others = [address for address in names.addresses if not _is_own(address, settings)]
-    yield from peers.check_all(others, local_node_id)
-    if names.addresses and not others:
-        yield ok("peers", "no other nodes found yet")
-
-
-def _check_causes(settings: Settings, ports: PortCheck, peers: Mapping[str, Mapping[str, str]]) -> Iterator[Finding]:
-    """Yields the findings about shared settings and the CPU limits of `peers`, whose statistics are given. Then yields
-    the local node's failed commands, which are blamed on the network only if none of these explains them."""
-    own = shared_values_in(ports.stats) if ports.stats else shared_values(settings)
+def _check_causes(
+    own: Mapping[str, str], node: ExaminedNode | None, peers: Mapping[str, Mapping[str, str]]
+) -> Iterator[Finding]:
+    """Compares the `own` shared settings with the statistics of the `peers`, and checks the peers' CPU limits.
+    Then yields the node's failed commands, which are blamed on the network only if none of these explains them."""
+    own_stats = node.stats if node else {}
     for peer, stats in peers.items():
         yield from compare_settings(own, peer, shared_values_in(stats))
         yield from check_cpu(peer, stats)
     # Without a ready node, the count is that of the peers that have answered. None may have started yet.
-    peer_count = (len(peers) or None) if ports.peer_count is None else ports.peer_count
+    peer_count = node.peer_count if node and node.peer_count is not None else (len(peers) or None)
     waits = [] if peer_count is None else [*check_wait_numbers(own, peer_count)]
     yield from waits
     suspects = [finding.subject for finding in waits]
-    if any(map(is_throttled, (ports.stats, *peers.values()))):
+    if any(map(is_throttled, (own_stats, *peers.values()))):
         suspects.append("the CPU limit")
     advice = " and ".join(suspects) or "the peers and the network"
-    yield from check_refusals(ports.stats, advice)
-    yield from check_atomic_commands(ports.stats, advice)
+    yield from check_faults(own_stats)
+    yield from check_refusals(own_stats, advice)
+    yield from check_atomic_commands(own_stats, advice)
 
 
 def _own_warnings(settings: Settings, ignored_input: IgnoredInput) -> Iterator[Finding]:
@@ -146,7 +200,10 @@ def _own_warnings(settings: Settings, ignored_input: IgnoredInput) -> Iterator[F
 
 def _is_own(address: Address, settings: Settings) -> bool:
     """Returns whether `address` is the peer address of the local node, rather than of another node."""
-    is_local = is_own_host(address.host, settings.my_pod_ip) or ipaddress.ip_address(address.host).is_loopback
+    # Several nodes on one machine can share a port, if each has a loopback address of its own.
+    has_own_loopback = settings.my_pod_ip.startswith("127.")
+    is_loopback = ipaddress.ip_address(address.host).is_loopback
+    is_local = is_own_host(address.host, settings.my_pod_ip) or (is_loopback and not has_own_loopback)
     return is_local and address.port == settings.default_peer_port
 
 

@@ -64,7 +64,7 @@ def _check_prefixes_match(client: Client, prefixes: Iterable[str], fill: float) 
 
 
 def _suggest_cache_prefixes(usage: Mapping[str, Any], evictions: int) -> Iterator[Finding]:
-    """Yields a hint if a cache may push other values out. It is no warning, because all of them may be disposable."""
+    """Yields a hint if a cache may push other values out. The node itself warns once it evicts them early."""
     groups = usage["prefixes"]
     if evictions or (len(groups) > 1 and usage["unevictableBytes"] < usage["bytes"]):
         yield ok(

@@ -401,6 +401,7 @@ def _schemas() -> Spec:
         "peers": array(_ref("Peer")),
         "notHeard": array(STRING),
         "noAnswer": array(STRING),
+        "left": array(STRING),
         "lastSeen": array(_ref("Peer")),
     }
     totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
@@ -420,7 +421,7 @@ def _schemas() -> Spec:
         "Imported": _object({"imported": COUNT, "expired": COUNT, "skipped": COUNT}, optional=["skipped"]),
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": array(_ref("Flag"))}),
-        "Peers": _object(peers, optional=["lastSeen"]),
+        "Peers": _object(peers, optional=["left", "lastSeen"]),
         "Peer": _object(peer, optional=("name", "version", "older")),
         "Usage": _object(usage),
         "PrefixUsage": _object({"prefix": STRING, **totals}),

@@ -24,6 +24,7 @@ Spec = dict[str, Any]
 DEFAULT_LIMIT, _MAX_LIMIT = 1_000, 10_000
 """The default and the maximum number of keys on one page of a listing."""
 _MAX_POLL_SECONDS = 300
+_SHOWN_CHARACTERS = 40
 _SECONDS = re.compile(r"([0-9]{1,20}(\.[0-9]{0,20})?|\.[0-9]{1,20})([eE][+-]?[0-9]{1,3})?")
 
 
@@ -46,9 +47,12 @@ class Parameter:
         """Returns the unparsed value, or else the default; empty without either."""
         return parameters[self.name] if self.name in parameters else str(self.schema.get("default", ""))
 
-    def error(self) -> HttpError:
-        """Returns the error for an invalid value."""
-        return HttpError(422, f"{self.name} must be {self.must_be}")
+    def error(self, text: str) -> HttpError:
+        """Returns the error for an invalid value, which quotes its `text` unless that is empty."""
+        shown = text[:_SHOWN_CHARACTERS] + ("..." if len(text) > _SHOWN_CHARACTERS else "")
+        found = f"; it is {shown!a}" if text else ""
+        hint = " (a + in a query is a space, so write it as %2B)" if " " in text else ""
+        return HttpError(422, f"{self.name} must be {self.must_be}{found}{hint}")
 
     def allows(self, text: str) -> bool:
         """Returns whether a value matches the schema. `read` accepts each such value, and may accept more."""
@@ -80,7 +84,7 @@ class Integer(Parameter):
     def parse(self, text: str) -> int:
         """Returns the number for an unparsed value."""
         if not (self.form.fullmatch(text) and self._is_in_range(number := int(text))):
-            raise self.error()
+            raise self.error(text)
         return number
 
 
@@ -90,12 +94,13 @@ class Seconds(Parameter):
     def read(self, parameters: Mapping[str, str]) -> float:
         """Returns the seconds."""
         text = self.text(parameters)
-        return self.check(float(text) if _SECONDS.fullmatch(text) else None)
+        return self.check(float(text) if _SECONDS.fullmatch(text) else None, text)
 
-    def check(self, seconds: float | None) -> float:
-        """Returns valid seconds unchanged, also those from a JSON body. None stands for a value that is no number."""
+    def check(self, seconds: float | None, text: str = "") -> float:
+        """Returns valid seconds unchanged, also those from a JSON body. None stands for a value that is no number.
+        An error quotes `text`."""
         if seconds is None or not self._is_in_range(seconds):
-            raise self.error()
+            raise self.error(text)
         return seconds
 
 
@@ -104,9 +109,9 @@ class Switch(Parameter):
 
     def read(self, parameters: Mapping[str, str]) -> bool:
         """Returns whether the switch is on."""
-        if not self.allows(text := self.text(parameters).lower()):
-            raise self.error()
-        return text in ("1", "true")
+        if not self.allows(text := self.text(parameters)):
+            raise self.error(text)
+        return text.lower() in ("1", "true")
 
 
 class PeerCount(Parameter):
@@ -115,7 +120,7 @@ class PeerCount(Parameter):
     def read(self, parameters: Mapping[str, str]) -> WaitSetting:
         """Returns how many peers must ack."""
         if not PEER_COUNT.fullmatch(text := self.text(parameters)):
-            raise self.error()
+            raise self.error(text)
         return WaitSetting.parse(text)
 
 

@@ -35,5 +35,5 @@ def _parse_policy(quota_text: str, per_text: str, cost_text: str) -> tuple[int, 
     """Returns a rate limit's query parameters as integers, and the RateLimit-Policy header. Raises HttpError 422."""
     quota, per, cost = QUOTA.parse(quota_text), WINDOW.parse(per_text), COST.parse(cost_text)
     if cost > quota:
-        raise COST.error()
+        raise COST.error(cost_text)
     return quota, per, cost, ("RateLimit-Policy", f'"default";q={quota};w={per}')

@@ -3,7 +3,8 @@
 Bytes are those that count against the store's limit: of keys, values and attributes, without tombstones and pub/sub.
 
 A key's *prefix* is its first one or two words with their separators, such as `wp:posts:` or `session:`, after the
-prefix of its Redis database. The key's last word is never part of it, nor is a word that looks like an ID.
+prefix of its Redis database. The key's last word is never part of it, nor is a word that looks like an ID, or a
+part of a name such as `dark-mode` in `flags/dark-mode`.
 
 Invariants:
 
@@ -32,9 +33,12 @@ _BATCH_KEYS = 250
 _WORD = rb"(?![A-Za-z0-9]{17})(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*[0-9]{0,2}|[A-Z]+|[0-9]{1,2})"
 """Matches a word that doesn't look like an ID: up to 16 letters in one case or in camel case, or a tiny number."""
 _SEPARATORS = rb":/|._{}#-"
+_NAME = rb"(?<=[A-Za-z][:/|])[A-Za-z]{1,16}[0-9]{0,2}(?:[._-][A-Za-z]{1,16}[0-9]{0,2})+\Z"
+"""Matches the last segment of a path, if it consists of several words and has no ID."""
 _PREFIX = re.compile(
     rb"(:[0-9]{1,2}:|[%(gap)b]{0,3})"  # Django's version, as in `:1:`, doesn't count as a word
-    rb"(?:%(word)b[%(gap)b]{1,3}(?=[^%(gap)b])){1,2}" % {b"word": _WORD, b"gap": _SEPARATORS}
+    rb"(?:(?!%(name)b)%(word)b[%(gap)b]{1,3}(?=[^%(gap)b])){1,2}"
+    % {b"name": _NAME, b"word": _WORD, b"gap": _SEPARATORS}
 )
 """Matches the first one or two words of a key, each with its separators, if another word follows."""
 

@@ -26,7 +26,7 @@ class Sweeper(Daemon):
         self._each_second = each_second
         self._store = store
         self._now = now
-        self._has_evicted = self._has_evicted_tags = False
+        self._has_evicted = self._has_evicted_tags = self._drops_sessions = False
         super().__init__("sweep", self._run, threads=threads)
 
     def _run(self) -> None:
@@ -49,21 +49,19 @@ class Sweeper(Daemon):
                 log.exception("removing expired keys failed")
 
     def _log_first_evictions(self) -> None:
-        """Logs each kind of eviction only once, because a full cache evicts all the time."""
-        if self._store.cache.evictions and not self._has_evicted:
-            self._has_evicted = True
-            self._log_eviction()
-        if self._store.census.evicted_tags and not self._has_evicted_tags:
-            self._has_evicted_tags = True
-            log.warning("cache tags are evicted", extra={"problem": self._store.census.tag_warning})
-
-    def _log_eviction(self) -> None:
-        if self._store.cache_prefixes and not self._store.census.unprotected_count:
-            log.info("the map is full, so it evicts cached values")
-        else:
+        """Logs each kind of eviction only when it begins, because a full cache evicts all the time."""
+        census, has_evicted = self._store.census, self._store.cache.evictions > 0
+        drops_sessions = bool(census.early_eviction_warning) or census.evicted_unprotected > 0
+        if drops_sessions and not self._drops_sessions:
             log.warning(
                 "the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES and CACHE_PREFIXES"
             )
+        elif has_evicted and not self._has_evicted:
+            log.info("the map is full, so it evicts cached values")
+        self._has_evicted, self._drops_sessions = has_evicted, drops_sessions
+        if census.evicted_tags and not self._has_evicted_tags:
+            self._has_evicted_tags = True
+            log.warning("cache tags are evicted", extra={"problem": census.tag_warning})
 
     def _next_second(self) -> MonotonicSeconds:
         """Returns when the wall clock reaches its next whole second."""

@@ -4,9 +4,12 @@
   their hits never read it. So it counts as just read, while the tags stay within their share of the cache.
 - An *unprotected* value is a cache entry with a TTL outside the prefixes, such as a session from before the setting.
   Those that only a memcached client can have written don't count. `gossip.keyspace.protection` deals with the others.
+
+Without CACHE_PREFIXES, any value with a TTL may be a session. So it counts those that are evicted soon after their use.
 """
 
-from gossip.clock import UnixMicros
+from gossip.clock import MICROS, HybridClock, MonotonicMicros, UnixMicros
+from gossip.observability.near_limit import REMEMBER_SECONDS
 from gossip.store.entries.entry import INTERNAL, Entry, entry_size
 from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
 from gossip.store.entries.writers import must_be_from_memcached
@@ -17,6 +20,9 @@ MAX_TAG_SHARE = 1 / 4
 """The fraction of the cache's memory up to which tags are spared. Applications seldom prune their tags, and some cache
 whole sets, so without a bound these would displace all other cache entries."""
 
+EARLY_EVICTION_SECONDS = 2 * 3600
+"""An eviction within this time of a value's last use is *early*, as in the alert GossipcarSessionsDropped."""
+
 MAX_LISTED_KEYS = 10_000
 """The most keys of unprotected values that a node remembers."""
 
@@ -24,7 +30,8 @@ MAX_LISTED_KEYS = 10_000
 class CacheCensus:
     """The tags and the unprotected values of a store. Hold the store's lock, except to read a count."""
 
-    def __init__(self, lru: LruIndex, cache_prefixes: tuple[bytes, ...]) -> None:
+    def __init__(self, lru: LruIndex, cache_prefixes: tuple[bytes, ...], clock: HybridClock) -> None:
+        self._clock = clock
         self._lru = lru
         self._prefixes = cache_prefixes
         self._tag_memory = 0
@@ -35,6 +42,9 @@ class CacheCensus:
         self.unprotected_count = self.unprotected_size = 0
         """Number and bytes of the unprotected values."""
         self._unprotected_keys: set[bytes] = set()
+        self._early_evictions = 0
+        self._last_early_eviction: tuple[MonotonicMicros, float] | None = None
+        """When a value with a TTL was last evicted early, and the seconds for which it had been unused."""
 
     def on_change(
         self, key: bytes, old: Entry | None, new: Entry | None, old_use: UnixMicros, new_use: UnixMicros, _growth: int
@@ -69,12 +79,30 @@ class CacheCensus:
         tags_fit = 0 < self._tag_memory <= MAX_TAG_SHARE * (lru.size + ENTRY_OVERHEAD * lru.count)
         return tags_fit and self._is_tag(key, entry)
 
-    def on_eviction(self, key: bytes, entry: Entry) -> None:
-        """Counts a cache entry that is about to be evicted, if it is a tag or an unprotected value."""
-        if self._tag_memory and self._is_tag(key, entry):
+    def on_eviction(self, key: bytes, entry: Entry, idle_seconds: float) -> None:
+        """Counts a cache entry that is about to be evicted, if it is of a kind that the node warns about."""
+        if not self._prefixes:
+            if entry.expires_at and idle_seconds < EARLY_EVICTION_SECONDS:
+                self._early_evictions += 1
+                self._last_early_eviction = self._clock.monotonic(), idle_seconds
+        elif self._tag_memory and self._is_tag(key, entry):
             self.evicted_tags += 1
         elif self.unprotected_count and not key.startswith(self._prefixes) and is_protectable(entry):
             self.evicted_unprotected += 1
+
+    @property
+    def early_eviction_warning(self) -> str:
+        """A sentence about the early evictions, with its remedy; empty if there was none within an hour."""
+        if not self._last_early_eviction:
+            return ""
+        evicted_at, idle_seconds = self._last_early_eviction
+        if (seconds_ago := (self._clock.monotonic() - evicted_at) / MICROS) >= REMEMBER_SECONDS:
+            return ""
+        return (
+            f"the full map has evicted {self._early_evictions:,} values with a TTL soon after their use, so users may "
+            f"have been logged out (the latest {seconds_ago:,.0f} s ago, after {idle_seconds:,.0f} s without use): "
+            "list your cache in CACHE_PREFIXES, or raise MAX_STORE_BYTES"
+        )
 
     @property
     def tag_warning(self) -> str:

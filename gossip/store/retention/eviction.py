@@ -263,8 +263,8 @@ class LruEvictor:
             if not self._promote(key, entry):
                 if (used := lru_time(entry)) > self.flushed_until:
                     self.evictions += 1
-                    self._census.on_eviction(key, entry)
                     self.evicted_idle_seconds = max(0, now - used) / MICROS
+                    self._census.on_eviction(key, entry, self.evicted_idle_seconds)
                 self._removals += 1
                 self._remove(key, entry)
         self._update_is_flushing()

@@ -19,7 +19,8 @@ from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
 from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
-from gossip.sync.peers.membership import DNS_LAG_SECONDS, MAX_ANNOUNCED_PEERS, Membership
+from gossip.sync.peers.member import DNS_LAG_SECONDS
+from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import COPIED
 from gossip.sync.wire.messages import NodeMeta
 

@@ -23,7 +23,8 @@ from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
 from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.peers.discovery import AnyDiscovery
-from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers.member import DNS_LAG_SECONDS
+from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, SyncResult

@@ -78,9 +78,9 @@ class RenameGuard:
         if self.sees_map():
             return (
                 f"this node's CLUSTER_NAME is {self._cluster!r}, but the peer at {self._holder} has the map of "
-                f"{self._workload} under another name; restore the name, which `gossipcar stats` in that pod shows as "
-                "`cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until then, this node "
-                f"waits {STRICT}"
+                f"{self._workload} under another name; restore the name, which `python gossipcar.py stats` in that pod "
+                "shows as `cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until then, "
+                f"this node waits {STRICT}"
             )
         if any(map(self._awaits_answer, self._addresses_to_ask())):
             return "this node is asking the nodes of another cluster whose map they have"

@@ -26,7 +26,8 @@ from http.client import HTTPConnection, HTTPException
 from gossip.bounded import BoundedDict
 from gossip.parsing.address import Address
 from gossip.sync.peers.discovery import AnyDiscovery
-from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers.member import DNS_LAG_SECONDS
+from gossip.sync.peers.membership import Membership
 
 TOKEN_HASH_PATH = "/token-hash"  # noqa: S105
 

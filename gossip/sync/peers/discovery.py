@@ -28,7 +28,8 @@ from itertools import chain
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from gossip.config.settings import Settings
-from gossip.observability.logs import log_recovery
+from gossip.observability.logs import faults_log
+from gossip.observability.repeats import SUBJECT
 from gossip.parsing.address import Address, is_ip
 from gossip.threads import SYSTEM_THREADS, Daemon, Threads
 
@@ -86,6 +87,9 @@ Query = TypeVar("Query")
 class Discovery(Daemon, ABC, Generic[Query]):
     """A source of peer addresses that refreshes itself periodically on its own thread. `find_sources` creates the
     sources."""
+
+    SETTING: str
+    """The setting that has the names."""
 
     def __init__(self, lookups: Iterable[Query], threads: Threads = SYSTEM_THREADS) -> None:
         self._answers: dict[Query, tuple[Address, ...]] = dict.fromkeys(lookups, ())
@@ -180,24 +184,25 @@ class Discovery(Daemon, ABC, Generic[Query]):
             return
         previous_state, _ = self._logged
         self._logged = state, name
+        about = {SUBJECT: f"DNS for {self.SETTING}", "asked": name}
         if self.failure:
             consequence = "the last addresses are kept" if self.complete else "no new peers are found"
-            log.warning("DNS fails", extra={"asked": name, "so": consequence, "error": self.failure})
+            log.warning("DNS fails", extra={**about, "so": consequence, "error": self.failure})
         elif self.truncated:
-            log.warning(
-                "DNS answers are truncated",
-                extra={"asked": name, "so": "only some peers are known; allow TCP to the DNS servers"},
-            )
+            consequence = "only some peers are known; allow TCP to the DNS servers"
+            log.warning("DNS answers are truncated", extra={**about, "so": consequence})
         elif not self.complete:
-            log.info("DNS has no addresses yet", extra={"asked": name})
+            log.info("DNS has no addresses yet", extra=about)
         elif previous_state == "empty":
-            log.info("DNS has addresses now", extra={"asked": name})
+            log.info("DNS has addresses now", extra=about)
         elif previous_state:
-            log_recovery("DNS answers again", asked=name)
+            faults_log.info("DNS answers again", extra=about)
 
 
 class HostDiscovery(Discovery[Address]):
     """Resolves the host names in PEERS with the system's resolver, which also reads /etc/hosts."""
+
+    SETTING = "PEERS"
 
     def refresh(self) -> float:
         # `getaddrinfo` raises UnicodeError for a malformed name, such as `a..b`.
@@ -349,6 +354,8 @@ def search_names(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
 class DnsDiscovery(Discovery[str]):
     """Finds peers through one DNS name: by its A and AAAA records, or by its SRV records if the name starts with
     `_`."""
+
+    SETTING = "SERVICE_DNS_NAME"
 
     def __init__(
         self,

@@ -10,6 +10,9 @@ from typing import NamedTuple
 
 from gossip.sync.wire.messages import State
 
+DNS_LAG_SECONDS = 60.0
+"""How late discovery may list a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
+
 MAX_REVIVALS = 1
 """How many times a message from a failed peer makes `wait=all` writes wait for its acks again, although no request to
 it has succeeded. If only one direction of the network works, requests to the peer keep failing however many messages
@@ -63,6 +66,10 @@ class Member(NamedTuple):
     """In the state LEFT: whether the node still runs, so that a new node can copy its map."""
     leaver_id: int | None = None
     """ID of the node that has said that it is leaving. It never stays, so its late packets don't revive the address."""
+    fault: str = ""
+    """The kind of the latest failure since the last answer that counted as a fault (`health.py`); empty if none has."""
+    has_left: bool = False
+    """Whether a node at the address has announced its stop since the last answer, to this node or to a peer."""
 
     def answered(self, node_id: int, now: float) -> "Member":
         """Returns the membership record after the node with this ID has answered a request: alive, without failures."""
@@ -83,7 +90,9 @@ class Member(NamedTuple):
         if joining:
             is_new = self.failures > 0 or node_id != self.node_id
             peer = self._reset(node_id) if is_new else self
-            return peer._replace(joined_at=now, failed_since_answer=self.failed_since_answer)
+            return peer._replace(
+                joined_at=now, failed_since_answer=self.failed_since_answer, fault=self.fault, has_left=self.has_left
+            )
         is_successor = is_copying and node_id != self.node_id and (self.failures or self.node_id is None)
         peer = self._replace(node_id=node_id) if is_successor else self
         return peer._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else peer
@@ -95,10 +104,10 @@ class Member(NamedTuple):
         joined_at = self.joined_at if node_id == self.node_id else -math.inf
         return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
 
-    def failed(self, state: State, now: float, refusal: str = "") -> "Member":
+    def failed(self, state: State, now: float, refusal: str = "", fault: str = "") -> "Member":
         """Returns the peer's membership record after a request failed at `now` (monotonic seconds).
 
-        `state` and `refusal` are those of the `PeerFault`.
+        `state` and `refusal` are those of the `PeerFault`. `fault` is its kind, if it counts as a fault.
         """
         if self.state is State.LEFT:
             # The pod's proxy may outlive its node, and a stranger may get the address. Only a node can revive it.
@@ -112,16 +121,22 @@ class Member(NamedTuple):
             failed_since_answer=True,
             refusal=refusal,
             is_leaving=False,
+            fault=fault or self.fault,
         )
 
     def leaving(self, node_id: int | None, now: float) -> "Member":
         """Returns the peer's membership record after its node has said that it is leaving."""
-        return self.failed(State.LEFT, now)._replace(is_leaving=True, leaver_id=node_id)
+        return self.failed(State.LEFT, now)._replace(is_leaving=True, leaver_id=node_id, has_left=True, fault="")
 
     @property
     def has_answered(self) -> bool:
         """Whether a node of this cluster has answered a request to the address."""
         return self.last_answer > -math.inf
+
+    @property
+    def was_heard(self) -> bool:
+        """Whether a node at the address has answered, or has sent a message."""
+        return self.node_id is not None or self.revivals > 0
 
     @property
     def may_have_restarted(self) -> bool:

@@ -46,10 +46,11 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from gossip.bounded import BoundedDict
-from gossip.observability.logs import log_recovery
 from gossip.parsing.address import Address
-from gossip.sync.peers.member import Member
+from gossip.sync.peers import health
+from gossip.sync.peers.member import DNS_LAG_SECONDS, Member
 from gossip.sync.peers.membership_view import MembershipView, Roster
+from gossip.sync.peers.overview import Overview, overview_of
 from gossip.sync.peers.peer_stats import PeerStatsTable
 from gossip.sync.wire.messages import Newcomer, NodeMeta, State
 
@@ -64,9 +65,6 @@ sent there, because another pod may have got the IP address."""
 MAX_INTRODUCED = 100
 """An unknown node that sends a message is added to the peer list, but only while that list has fewer than this many
 addresses that discovery doesn't list. The limit bounds the damage by forged messages."""
-
-DNS_LAG_SECONDS = 60.0
-"""How late discovery may list a new node: DNS caches may be 30 s old, and nodes look names up every 30 s."""
 
 VANISHED_SECONDS = 600.0
 """How long a removed peer is assumed to run on, unless it has left or is dead. Kubernetes replaces the pods of a
@@ -158,6 +156,16 @@ class Membership:
         """Returns the addresses of all peers, in any state, without the addresses of this node itself."""
         return [*self._current_view().peers]
 
+    def shown(self) -> dict[Address, Member]:
+        """Returns the records that reports show, by address. They leave out an address that has led to this node
+        itself, also after `SELF_SECONDS`, unless another node has answered there since."""
+        peers = self._current_view().peers
+        return {at: peer for at, peer in peers.items() if at not in self._own_until or peer.has_answered}
+
+    def overview(self) -> Overview:
+        """Returns the health and the stats of all peers."""
+        return overview_of(self.shown(), self.stats)
+
     def verified_hosts(self) -> dict[str, Address]:
         """Returns, by IP address, the addresses that discovery lists or at which a node of this cluster has answered.
         The result stays the same object until the membership changes."""
@@ -194,6 +202,11 @@ class Membership:
             if self._rng.random() < view.peers[address].weight(now):
                 return address
         return None
+
+    def pick_alive(self) -> Address | None:
+        """Returns a random peer that has answered its latest request; None if there is none."""
+        alive = [address for address, peer in self._current_view().peers.items() if peer.state is State.ALIVE]
+        return self._rng.choice(alive) if alive else None
 
     def pick_probe_target(self) -> Address | None:
         """Returns a random address that is unreachable or has left, to probe whether it is back; None if there is
@@ -330,9 +343,13 @@ class Membership:
             else:
                 self._update_member(address, lambda peer: peer.answered(node_id, now))
 
-    def failed(self, address: Address, state: State = State.SUSPECT, refusal: str = "") -> None:
-        """Records that a request to the address failed. `state` and `refusal` are those of the `PeerFault`."""
-        self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal))
+    def failed(self, address: Address, state: State = State.SUSPECT, refusal: str = "", fault: str = "") -> None:
+        """Records that a request to the address failed. The arguments are those of `Member.failed`."""
+        self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal, fault))
+
+    def adopt_verdict(self, address: Address, fault: str) -> None:
+        """Records a peer's verdict on a silent address: the kind of its `fault`, or none if its node has left."""
+        self._update_member(address, lambda peer: peer._replace(fault=fault, has_left=not fault))
 
     def leaving(self, address: Address, node_id: int | None) -> None:
         """Records that the node `node_id` at the address is leaving, but still runs."""
@@ -529,10 +546,9 @@ class Membership:
                 self._log_transition(address, before, after)
 
     def _log_transition(self, address: Address, before: Member, after: Member) -> None:
-        """Logs when a peer answers again after failures, and when the last peer has stopped answering."""
+        """Logs a change of a peer's health, and when the last peer has stopped answering."""
+        health.log_change(address, before, after)
         if after.state is State.ALIVE:
-            if self._is_isolated or before.failed_since_answer:
-                log_recovery("peer answers again", address=address)
             self._is_isolated = False
         elif not (self._is_isolated or after.is_presumed_alive or self.presumed_alive()):
             peers = (*self._peers.values(), *self._removed.values())

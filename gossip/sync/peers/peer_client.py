@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from gossip.bounded import BoundedDict
 from gossip.clock import MonotonicSeconds, UnixMicros, wall_micros
-from gossip.observability.logs import FaultReporter, faults_log
+from gossip.observability.logs import FaultReporter, log_expected
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.sync import compat
-from gossip.sync.peers.member import Member
-from gossip.sync.peers.membership import DNS_LAG_SECONDS, Membership
+from gossip.sync.peers import health
+from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS, is_evidence
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import (
@@ -21,7 +21,6 @@ from gossip.sync.wire.messages import (
     Message,
     NodeMeta,
     NotAdmitted,
-    OtherCluster,
     PeerDead,
     PeerFault,
     PeerIsSelf,
@@ -126,11 +125,28 @@ class PeerClient:
         The arguments name this node.
         """
         for address in self.peers.presumed_alive().values():
-            try:
-                stats = self.send(address, id_question(cluster, node_id, self._wall()), SILENCE_SECONDS).message.stats
-            except PeerFault:  # the gossip rounds report a failing peer
-                stats = b""
-            yield parse_stats(stats)
+            yield self._ask_stats(address, cluster, node_id)
+
+    def ask_about_silent_addresses(self, cluster: str, node_id: int) -> None:
+        """Takes over one peer's verdict on each address that only a peer can explain (`health.py`). Blocks if there is
+        such an address. The arguments name this node."""
+        silent = [address for address, peer in self.peers.shown().items() if health.is_unexplained(peer)]
+        if not silent or not (source := self.peers.pick_alive()):
+            return
+        stats = self._ask_stats(source, cluster, node_id)
+        for address in silent:
+            if str(address) in stats.get("leftPeers", "").split(","):
+                self.peers.adopt_verdict(address, fault="")
+            elif str(address) in stats.get("failingPeers", "").split(","):
+                self.peers.adopt_verdict(address, PeerUnreachable.kind)
+                self._report(address, PeerUnreachable.kind, f"{address} answers neither this node nor {source}")
+
+    def _ask_stats(self, address: Address, cluster: str, node_id: int) -> dict[str, str]:
+        try:
+            reply = self.send(address, id_question(cluster, node_id, self._wall()), SILENCE_SECONDS)
+        except PeerFault:  # the gossip rounds report a failing peer
+            return {}
+        return parse_stats(reply.message.stats)
 
     def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:
         """Updates the membership after a peer answered: LEFT if the peer is stopping, otherwise ALIVE.
@@ -175,20 +191,23 @@ class PeerClient:
         if isinstance(fault, PeerIsSelf) or (began is not None and not self.is_evidence(address, fault, began)):
             return False
         peer = self.peers[address]
-        has_left = peer.state is State.LEFT and not (fault.refusal or isinstance(fault, OtherCluster))
-        if has_left and peer.is_leaving and fault.state not in (State.DEAD, State.UNREACHABLE):
+        is_fault = health.is_fault(fault, peer, self.now())
+        if peer.is_leaving and not is_fault and fault.state not in (State.DEAD, State.UNREACHABLE):
             # It may only be busy; it has gone once its address accepts no connection.
             self.peers.leaving(address, peer.leaver_id)
         else:
-            self.peers.failed(address, fault.state, fault.refusal)
-        if has_left or _may_be_starting(peer, fault):
-            if isinstance(fault, NotAdmitted):
-                faults_log.info("peer does not admit this node yet", extra={"error": str(fault)})
-            else:
-                log.debug("peer is starting or has left", extra={"error": str(fault)})
-            return False
-        self.faults.report(fault.kind, str(fault))
-        return True
+            self.peers.failed(address, fault.state, fault.refusal, fault.kind if is_fault else "")
+        if is_fault:
+            self._report(address, fault.kind, str(fault))
+        elif isinstance(fault, NotAdmitted):
+            log_expected("peer does not admit this node yet", error=str(fault))
+        else:
+            log.debug("peer is starting or has left", extra={"error": str(fault)})
+        return is_fault
+
+    def _report(self, address: Address, kind: str, detail: str) -> None:
+        self.faults.count(kind)
+        health.log_fault(address, kind, detail)
 
 
 def id_question(cluster: str, node_id: int, now: UnixMicros) -> Message:
@@ -210,15 +229,3 @@ def id_question(cluster: str, node_id: int, now: UnixMicros) -> Message:
 def parse_stats(stats: bytes) -> dict[str, str]:
     """Returns the statistics in the answer to an `id_question`, by name. Releases before 0.9.0 send none."""
     return dict(line.partition("=")[::2] for line in stats.decode(errors="replace").splitlines())
-
-
-def _may_be_starting(peer: Member, fault: PeerFault) -> bool:
-    """Returns whether a request may have failed only because discovery is ahead of the nodes, or behind them.
-
-    Discovery lists a pod before its node listens, and for a while after it has gone. A peer also may not find this node
-    in discovery yet. So an address from which no node was ever heard gets `DNS_LAG_SECONDS` before its failures count.
-    `peer` is the membership record from before the failure.
-    """
-    was_heard = peer.node_id is not None or peer.revivals > 0
-    is_recent = peer.last_failure - peer.first_failure < DNS_LAG_SECONDS
-    return is_recent and not was_heard and isinstance(fault, (PeerUnreachable, NotAdmitted))

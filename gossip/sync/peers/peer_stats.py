@@ -9,7 +9,7 @@ Invariant: the stats are for display only. `gossip.sync.peers.membership` decide
 
 import math
 import threading
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection
 from enum import Enum
 from typing import NamedTuple
 
@@ -96,29 +96,6 @@ class PeerStats(NamedTuple):
         return SyncState.DIFFERENT if self.streak.last - self.streak.first >= LASTING_SECONDS else SyncState.UNKNOWN
 
 
-class Overview(NamedTuple):
-    """All peers of a node at one moment."""
-
-    peers: list[PeerStats]
-    """The peers that are probably running, the most recently heard peer first."""
-    not_heard: list[Address]
-    """The known addresses of none of the `peers`. A large cluster has some that this node just has not picked."""
-    no_answer: list[Address]
-    """The addresses in `not_heard` to which the latest request failed."""
-    last_seen: list[PeerStats]
-    """The last stats of the nodes that once answered at an address in `no_answer`."""
-
-    @property
-    def in_sync(self) -> int:
-        """Number of peers that are in sync."""
-        return sum(peer.sync_state is SyncState.IN_SYNC for peer in self.peers)
-
-    @property
-    def out_of_sync(self) -> int:
-        """Number of peers with a lasting difference, and of addresses that don't answer."""
-        return sum(peer.sync_state is SyncState.DIFFERENT for peer in self.peers) + len(self.no_answer)
-
-
 class PeerStatsTable:
     """The latest `PeerStats` of each peer. Safe to use from any thread."""
 
@@ -182,19 +159,12 @@ class PeerStatsTable:
 
     def latest(self) -> list[PeerStats]:
         """Returns the stats of the peers that are probably running, the most recently heard peer first."""
-        with self._lock:
-            all_stats = [*self._latest.values()]
-        return sorted(filter(self._is_current, all_stats), key=lambda stats: stats.last_heard, reverse=True)
+        return [stats for stats in self.all() if self._is_current(stats)]
 
-    def overview(self, known: Sequence[Address]) -> Overview:
-        """Returns the latest stats, and the addresses among `known` that have none."""
-        peers = self.latest()
-        heard = {peer.address for peer in peers}
-        not_heard = [address for address in known if address not in heard]
-        no_answer = [address for address in not_heard if self._last_failure(address)]
+    def all(self) -> list[PeerStats]:
+        """Returns all stats, also those of failing and former peers, the most recently heard peer first."""
         with self._lock:
-            by_address = {stats.address: stats for stats in self._latest.values()}
-        return Overview(peers, not_heard, no_answer, [by_address[each] for each in no_answer if each in by_address])
+            return sorted(self._latest.values(), key=lambda stats: stats.last_heard, reverse=True)
 
     def stranded(self, peers: Collection[int | Address]) -> list[PeerStats]:
         """Returns the *stranded* nodes: they keep syncing with this node, but get no pushes, because they are none of

@@ -145,6 +145,10 @@ class Initiator:
             self._client.ping_all(peers, self._protocol.ping_message(), self._now() + PING_BUDGET_SECONDS)
         self._has_pinged_all = True
 
+    def explain_silent_addresses(self) -> None:
+        """Asks a peer about the addresses that were silent before this node started, if there are any."""
+        self._client.ask_about_silent_addresses(self._protocol.metadata.cluster, self._store.node_id)
+
     def log_errors(self, action: Callable[[], SyncResult | None]) -> SyncResult | None:
         """Returns the result of `action`. Logs an exception and returns None, so that the thread survives."""
         try:

@@ -70,6 +70,7 @@ class GossipLoop(Daemon):
                 continue
             result = self._initiator.log_errors(self.round)
             if self._bootstrap.is_ready:
+                self._initiator.log_errors(self._initiator.explain_silent_addresses)
                 self._initiator.log_errors(self._probe_unreachable_peer)
                 self._initiator.log_errors(self._initiator.greet_new_peers)
             if not result or result.transferred < BULK_ENTRIES:

@@ -28,7 +28,7 @@ class Metadata:
         self.staleness = StalenessGuard(store, bootstrap)
         self._store = store
         self._bootstrap = bootstrap
-        self._cluster = settings.cluster_name
+        self.cluster = settings.cluster_name
         self._name = settings.my_pod_name
         self._host = settings.my_pod_ip
         self._of_last_push: NodeMeta | None = None
@@ -43,7 +43,7 @@ class Metadata:
         Raises OtherCluster.
         """
         store, sender = self._store, message.sender
-        check_cluster(self._cluster, sender.cluster)
+        check_cluster(self.cluster, sender.cluster)
         eviction, gc = compat.eviction_watermark_of(message), compat.gc_watermark_of(sender)
         if not may_remove(sender):
             eviction, gc = eviction._replace(until=0), gc._replace(until=0)
@@ -82,7 +82,7 @@ class Metadata:
         history, sync_window = self.staleness.history, self.staleness.sync_window()
         starting = not self._bootstrap.is_ready
         return NodeMeta(
-            cluster=self._cluster,
+            cluster=self.cluster,
             node_id=store.node_id,
             time=store.clock.wall(),
             latest_time=store.clock.latest,
@@ -134,7 +134,7 @@ class Metadata:
     def _make_ack(self, leaving: bool, is_copying: bool, refused: int) -> Message:
         """Returns an encoded ack. Its clock readings and its fingerprint are 0, so that it can be reused."""
         sender = NodeMeta(
-            cluster=self._cluster,
+            cluster=self.cluster,
             node_id=self._store.node_id,
             time=0,
             latest_time=0,

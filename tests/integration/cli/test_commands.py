@@ -336,10 +336,22 @@ def test_wrong_usage_is_one_line_and_status_2(arguments: list[str | bytes], erro
     assert run_command("http://localhost:1", *arguments) == (2, b"", f"gossipcar: {error}\n")
 
 
-def test_unknown_command_is_wrong_usage() -> None:
-    status, output, errors = run_command("http://localhost:1", "start")
+@pytest.mark.parametrize(
+    ("typed", "error"),
+    [
+        ("set", "there is no command 'set'; did you mean put?"),
+        ("LS", "there is no command 'LS'; did you mean keys?"),
+        ("del", "there is no command 'del'; did you mean delete?"),
+        ("status", "there is no command 'status'; did you mean stats or doctor?"),
+        ("docter", "there is no command 'docter'; did you mean doctor?"),
+        ("start", "there is no command 'start'; to start a node, give only its flags"),
+        ("xyz", "argument COMMAND: invalid choice: 'xyz'"),
+    ],
+)
+def test_unknown_command_is_wrong_usage(typed: str, error: str) -> None:
+    status, output, errors = run_command("http://localhost:1", typed, "a")
     assert (status, output, errors.count("\n")) == (2, b"", 1)
-    assert errors.startswith("gossipcar: argument COMMAND: invalid choice: 'start'")
+    assert errors.startswith(f"gossipcar: {error}")
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ import requests
 from tests.support.authority import Authority
 from tests.support.clock import SteppedClock
 from tests.support.cluster import cluster, peers_flag
-from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process
+from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process, run
 from tests.support.fakes import TinyServer, answering
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -85,6 +85,45 @@ def test_doctor_names_the_peer_with_other_settings_and_a_wait_for_too_many(secur
     ]
     assert report.about("acks")[0].endswith("while no pod starts or stops, check REDIS_WAIT")
     assert report.status == 0
+
+
+def bare_doctor(*flags: str, **environ: str) -> DoctorReport:
+    status, output, errors = run(["doctor", *flags], environ)
+    return DoctorReport(status, output.decode().splitlines(), errors)
+
+
+def test_url_names_the_node_and_settings_come_before_the_variable(pair: list[RunningNode]) -> None:
+    node, nowhere = pair[0], f"http://127.0.0.1:{free_ports(1)[0]}"
+    for report in (
+        bare_doctor("--url", node.url, GOSSIPCAR_URL=nowhere, CLIENT_PORT="1"),
+        bare_doctor(GOSSIPCAR_URL=node.url),
+    ):
+        assert (report.status, report.lines[-1]) == (0, "nothing is wrong")
+        assert report.about("sync") == ["ok sync: the node here is in sync with 1 of 1 peers"]
+        assert report.about("not checked")[0].endswith("run the doctor beside the node, with its settings")
+    for report in (
+        bare_doctor(*flags_of(node), GOSSIPCAR_URL=nowhere),
+        bare_doctor(CLIENT_PORT=str(node.client_port), GOSSIPCAR_URL=nowhere),
+    ):
+        assert (report.status, len(report.about("sync")), len(report.about("GOSSIPCAR_URL"))) == (0, 1, 1)
+    assert bare_doctor(GOSSIPCAR_URL=nowhere).lines[-1] == "1 thing is wrong"
+    assert bare_doctor("--url", node.url, "--peers=a:1") == (
+        2, [], "gossipcar: give either --url, or a node's flags such as --peers\n"
+    )  # fmt: skip
+    assert bare_doctor("--url", "ftp://a").status == 2
+
+
+def test_killed_peer_is_named_without_the_other_flags_of_the_node() -> None:
+    with cluster([["--my-pod-name=first"], ["--my-pod-name=second"]]) as (node, peer):
+        wait_until(lambda: "second" in requests.get(f"{node.url}/peers", timeout=5).text)
+        peer.kill()
+        wait_until(lambda: node.stats()["failingPeers"])
+        report = bare_doctor(f"--client-port={node.client_port}", f"--peer-port={free_ports(1)[0]}")
+    assert report.about("sync") == [
+        f"warning sync: the node here gets no valid answer from 1 of 1 peers (second at 127.0.0.1:{peer.peer_port}): "
+        "see docs/runbook.md#gossipcarpeerportclosed"
+    ]
+    assert report.status == 1
 
 
 def test_nodes_do_not_take_the_doctor_for_a_peer(pair: list[RunningNode]) -> None:
@@ -181,6 +220,8 @@ def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
         subject = f"CLIENT_PORT {node.client_port}"
         assert doctor(*flags_of(node), token).about(subject) == [f"ok {subject}: a node runs here, at {node.url}"]
         assert "this node wants a token" in doctor(*flags_of(node)).about(subject)[0]
+        assert len(bare_doctor("--url", node.url, f"--token-file={tmp_path}/tokens").about("sync")) == 1
+        assert bare_doctor(GOSSIPCAR_URL=node.url).lines[-1] == "1 warning"
 
 
 def test_warnings_come_from_the_running_node_and_name_a_node_that_its_peers_lack() -> None:

@@ -98,8 +98,6 @@ def follow(advice, content):
     """Returns the file that a user has after doing what the error says."""
     if command := re.search("pipe (?:it through|the output of) `(.*?)`", advice):
         return shell(command[1], content)
-    if lines := re.search(r"add the first line (\{.*?\}) and the last line (\{.*?\}) for N", advice):
-        return f"{lines[1]}\n{content.decode()}{lines[2].replace('N', '1')}".encode()
     edits = {
         "gzip data within another file; unpack it": gzip.decompress,
         "remove the comma before the closing bracket": lambda text: text.replace(b",}", b"}"),
@@ -126,8 +124,10 @@ def follow(advice, content):
         (EXPORT, "cat map map", 1),
         (EXPORT, "sed 3s/1/2/", 1),
         (RECORD, "cat", 1),
-        (RECORD, "jq .", 2),
-        (RECORD, "jq -s .", 2),
+        (RECORD, "jq .", 1),
+        (RECORD, "jq -s .", 1),
+        ('[\n\t{\n\t\t"key": "a",\n\t\t"flags": 0,\n\t\t"value": "MQ=="\n\t}\n]\n', "cat", 1),
+        ('[{"LockIndex":0,"Key":"a","Flags":0,"Value":"MQ==","CreateIndex":7,"ModifyIndex":7}]', "cat", 1),
         ('{"a": 1}', "xz", 1),
         ('{"a": 1,}', "cat", 1),
         ('{"a": {"value": "1", "ttl": 5}}', "cat", 1),
@@ -147,6 +147,21 @@ def test_advice_leads_to_an_import(client, import_file, tmp_path, content, comma
         content = follow(advice, content)
     assert import_file(content)[:2] == (0, b"imported 1 key\n")
     assert values(client) == {"a": b"1"}
+
+
+def test_export_of_consul_gives_decoded_values_that_are_never_evicted(node, client, import_file):
+    records = [("flags/", ""), ("flags/beta", "b2Zm"), ("logo", "/wA=")]
+    content = json.dumps([{"key": key, "flags": 0, "value": value} for key, value in records]).encode()
+    assert "Consul" in (advice := import_file(content)[2])
+    assert import_file(follow(advice, content))[:2] == (0, b"imported 3 keys\n")
+    assert values(client) == {"flags/": b"", "flags/beta": b"off", "logo": b"\xff\0"}
+    assert node.stats()["cacheEntries"] == "0"
+
+
+@pytest.mark.parametrize("form", ["%s", "[%s]", "[\n%s]"])
+def test_no_advice_turns_the_records_of_another_program_into_an_export(import_file, form):
+    advice = import_file(form % '{"key": "YQ==", "create_revision": 2, "value": "MQ=="}')[2]
+    assert ("decode its values" in advice, "gossipcar-export" in advice, "jq" in advice) == (True, False, False)
 
 
 def test_forms_that_the_error_for_a_nested_file_shows_are_imported(client, import_file):

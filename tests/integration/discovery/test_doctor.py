@@ -90,6 +90,12 @@ def test_service_may_list_a_dual_stack_pod_in_its_other_family(server: Dnsmasq, 
     assert len(report(server.resolver, MY_POD_IP="fd00::1")[0][2:]) == warnings
 
 
+def test_service_may_list_a_new_pod_late(server: Dnsmasq) -> None:
+    server.run(hosts=["10.0.0.1 gossip.test"])
+    given = settings.load_settings({}, {"SERVICE_DNS_NAME": "gossip.test", "MY_POD_IP": "10.0.0.9"})
+    assert [each.level for each in NameLookup(given, lambda: server.resolver).check(is_new_pod=True)] == ["ok"] * 3
+
+
 def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:
     server.run(hosts=["10.0.0.1 gossip.test"])
     assert len(report(server.resolver, MY_POD_IP="10.0.0.1")[0]) == 2

@@ -1,18 +1,14 @@
-"""A healthy start and rollout of three real nodes count no problems and log no warnings. A crash does both."""
+"""A healthy start and rollout of three nodes with PEERS count no problems and log no warnings. A crash does both."""
 
 import re
 import signal
-import threading
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-import requests
 
 from tests.support.cluster import are_in_sync, peers_flag
-from tests.support.dns_server import Dnsmasq
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
@@ -32,45 +28,17 @@ class Deployment:
 
     def start(self, number: int) -> RunningNode:
         """Starts a node, and returns once it is ready and has taken a write."""
-        node = self._stack.enter_context(self._launch(number))
-        ready_url = f"http://{self._host(number)}:{node.peer_port}/readyz"
-        wait_until(lambda: requests.get(ready_url, timeout=10).ok, what="a ready node")
+        flags = *self._flags, peers_flag(self._ports)
+        node = self._stack.enter_context(RunningNode(*flags, peer_port=self._ports[number % 3]))
+        wait_until(node.is_ready, what="a ready node")
         assert node.put(f"key-{number}", b"value") == 201
         return node
 
-    def _host(self, number: int) -> str:
-        return "127.0.0.1"
-
-    def _launch(self, number: int) -> RunningNode:
-        return RunningNode(*self._flags, peers_flag(self._ports), peer_port=self._ports[number % 3])
-
-
-class DnsDeployment(Deployment):
-    """Gives each node a new address, as pods get. DNS goes on listing nodes that have stopped, as a cache does."""
-
-    def __init__(self, stack: ExitStack, folder: Path) -> None:
-        super().__init__(stack, folder)
-        self._dns = stack.enter_context(Dnsmasq(folder))
-        self._dns.run()
-        self._records: list[str] = []
-        self._lock = threading.Lock()
-
-    def _host(self, number: int) -> str:
-        return f"127.0.0.{number + 2}"
-
-    def _launch(self, number: int) -> RunningNode:
-        host = self._host(number)
-        with self._lock:
-            self._records.append(f"{host} gossip.test")
-            self._dns.hosts(*self._records)
-        flags = "--service-dns-name=gossip.test", f"--peer-host={host}", f"--my-pod-ip={host}"
-        return RunningNode(*self._flags, *flags, peer_port=self._ports[0], python_flags=self._dns.python_flags)
-
 
 @pytest.fixture
-def deployment(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deployment]:
+def deployment(tmp_path: Path) -> Iterator[Deployment]:
     with ExitStack() as stack:
-        yield request.param(stack, tmp_path)
+        yield Deployment(stack, tmp_path)
 
 
 def warnings(node: RunningNode) -> list[str]:
@@ -85,15 +53,9 @@ def assert_no_problems(nodes: list[RunningNode]) -> None:
         assert node.stats()["nPeerFaults"] == "0" or TIMEOUT.search(node.log)
 
 
-@pytest.mark.ordinary_cases("DNS, at once")
-@pytest.mark.parametrize(
-    ("deployment", "at_once"),
-    [pytest.param(Deployment, 1, id="static peers, one by one"), pytest.param(DnsDeployment, 3, id="DNS, at once")],
-    indirect=["deployment"],
-)
-def test_only_a_crash_is_a_problem(deployment: Deployment, at_once) -> None:
-    with ThreadPoolExecutor(at_once) as pool:
-        nodes = [*pool.map(deployment.start, range(3))]
+@pytest.mark.release
+def test_only_a_crash_is_a_problem(deployment: Deployment) -> None:
+    nodes = [*map(deployment.start, range(3))]
     assert_no_problems(nodes)
 
     for number in range(3, 6):

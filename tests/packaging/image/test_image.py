@@ -1,6 +1,7 @@
 """The image is built and run by a real Docker engine with the commands in the docs, and is minimal and hardened."""
 
 import json
+import re
 import shlex
 import time
 from collections.abc import Iterator
@@ -46,6 +47,30 @@ def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
     for example in REQUESTS:
         printed = engine.run(example.command)
         assert example.matches(printed), printed
+
+
+def test_each_command_of_the_help_runs_in_the_image(engine: Engine, image: str) -> None:
+    script = """
+        until_line() { python -c 'import subprocess as s, sys
+p = s.Popen(sys.argv[2:], stdout=s.PIPE, text=True)
+found = any(sys.argv[1] in line for line in p.stdout)
+p.terminate(), p.wait(), sys.exit(not found)' "$@"; }
+        set -e
+        gossipcar put a 1; gossipcar get a; gossipcar renew a 60; gossipcar add n 2; gossipcar keys
+        gossipcar export | gossipcar import; gossipcar take a; gossipcar delete n; gossipcar limit l --max 1 --per 9
+        gossipcar peers; gossipcar stats; gossipcar doctor
+        (while gossipcar put w seen && gossipcar publish news seen; do :; done) >/dev/null 2>&1 &
+        until_line seen gossipcar watch; until_line seen gossipcar subscribe news; kill $!
+        until_line "share one map" gossipcar demo --nodes 2
+    """
+    try:
+        engine.run(f"docker run --rm -d --name all --network none --read-only --cap-drop ALL {image}")
+        wait_until(lambda: engine.attempt("docker exec all gossipcar stats").returncode == 0, 60)
+        offered = re.findall(r"(?m)^  ([a-z]+)  ", engine.run("docker exec all gossipcar --help"))
+        assert {*offered} == {*re.findall(r"gossipcar ([a-z]+)", script)}
+        engine.run(f"docker exec all sh -c {shlex.quote(script)}")
+    finally:
+        engine.attempt("docker rm -f all")
 
 
 def test_process_1_is_python_without_root_or_capabilities(engine: Engine, container: str) -> None:

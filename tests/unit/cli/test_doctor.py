@@ -1,3 +1,4 @@
+import re
 from pathlib import Path
 from typing import Any
 
@@ -6,7 +7,7 @@ import pytest
 from gossip.cli.doctor import warning, wrong
 from gossip.cli.doctor.causes import check_wait_numbers, compare_settings
 from gossip.cli.doctor.peers import check_reply
-from gossip.cli.doctor.reports import check_agreement, check_refusals, check_releases, check_store
+from gossip.cli.doctor.reports import check_agreement, check_readiness, check_refusals, check_releases, check_store
 from gossip.cli.doctor.run import check_scripts, check_waits
 from gossip.config.settings import load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
@@ -229,23 +230,43 @@ def test_failed_commands_and_unacked_writes_of_a_running_node_are_warnings() -> 
         node.context.metrics.atomic_commands.add("no_majority", 2)
         node.context.metrics.atomic_fallbacks.add("too_many_keys", 3)
         report = doctor(*flags)
+    since = "since it started, most recently 0 s ago"
+    report = report._replace(lines=[re.sub(r"recently \d+ s", "recently 0 s", line) for line in report.lines])
     assert report.about("commands") == [
-        "warning commands: the node here has refused commands since it started: redis hset (2), memcached unknown (1), "
+        f"warning commands: the node here has refused commands {since}: redis hset (2), memcached unknown (1), "
         "redis eval (1). Client libraries may swallow the error, so a lock or a rate limit may not work: see "
         "docs/runbook.md#gossipcarcommandsrefused"
     ]
     assert report.about("acks") == [
-        "warning acks: the node here has answered 1 write with too few acks since it started, so other pods may have "
+        f"warning acks: the node here has answered 1 write with too few acks {since}, so other pods may have "
         "returned old values: if the number grows while no pod starts or stops, check the peers and the network"
     ]
     assert report.about("atomic") == [
-        "warning atomic: 2 of 9 atomic commands have failed since the node here started, because the node could not "
+        f"warning atomic: 2 of 9 atomic commands have failed at the node here {since}, because the node could not "
         "reach a majority of the pods: check the peers and the network",
-        "warning atomic: 3 commands such as INCR or DEL were not atomic since the node here started, because their "
+        f"warning atomic: 3 commands such as INCR or DEL were not atomic at the node here {since}, because their "
         "keys were too many or too long for one reservation: name fewer keys in each command",
     ]
     assert report.status == 0
     assert before.about("commands") == before.about("acks") == before.about("atomic") == []
+
+
+@pytest.mark.parametrize(
+    ("problems", "level"),
+    [
+        ({"problems": '[{"subject": "acks", "kind": "redis", "count": 1, "secsAgo": 75, "current": false}]'}, "ok"),
+        ({}, "warning"),
+    ],
+    ids=["past", "undated, as from 0.11"],
+)
+def test_past_problem_is_no_warning(problems: dict[str, str], level: str) -> None:
+    assert [finding.level for finding in check_refusals({"nUnackedWrites": "1", **problems}, "the peers")] == [level]
+
+
+@pytest.mark.parametrize(("stalled", "level"), [("no", "ok"), ("yes", "warning")])
+def test_ordinary_start_is_no_warning(stalled: str, level: str) -> None:
+    stats = {"notReadyBecause": "this node is joining its peers", "stalled": stalled}
+    assert [finding.level for finding in check_readiness(stats)] == [level]
 
 
 def test_node_of_an_earlier_release_reports_no_refusals() -> None:

@@ -184,7 +184,7 @@ def archive(kind):
         (json.dumps(OBJECTS, indent=2), "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
         (json.dumps(OBJECTS * 100), "a JSON array"),
         (HEADER[:40], "a damaged part of one; export again"),
-        (RECORD, f"records without a header; add the first line {HEADER.strip()} and the last line"),
+        (RECORD, "records without a header; if they are a part of an export, export again"),
         (bz2.compress(EXPORT.encode()), "a bzip2 file; pipe it through `bzip2 -dc`"),
         (b"\xfd7zXZ\0\0", "an xz file"),
         (b"\x28\xb5\x2f\xfd\x04", "a zstd file"),

@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.observability.logs import FaultReporter, Json, Logfmt, LogHandler
+from gossip.observability.repeats import SUBJECT
 from tests.support.nodes import ROOT
 from tests.unit.logged import logged
 
@@ -40,8 +41,8 @@ class Log:
         return text
 
     def messages(self) -> list[str]:
-        """Returns the log lines written since the previous read, without the fields that precede the message."""
-        return [line.partition("msg=")[2] for line in self.read().splitlines()]
+        """Returns the log lines written since the previous read, without their times and their logger."""
+        return [line.partition("msg=")[2].partition(" first=2")[0] for line in self.read().splitlines()]
 
     def objects(self) -> list[dict[str, Any]]:
         return [json.loads(line) for line in self.read().splitlines()]
@@ -140,25 +141,55 @@ def test_repeated_warnings_are_counted_and_summarized() -> None:
     assert log.messages() == ["broken why=5"]
 
 
-def test_recovery_is_logged_after_the_last_repeat_of_its_problem() -> None:
+def change(log: Log, peer: str, is_up: bool) -> None:
+    log.event("up" if is_up else "down", logging.INFO if is_up else logging.WARNING, peer=peer, **{SUBJECT: peer})
+
+
+def test_last_line_about_a_subject_is_its_state() -> None:
     log = Log()
+    for is_up in (False, False, True, False, False, True):
+        change(log, "a", is_up)
+    change(log, "b", is_up=False)
+    log.handler.summarize_repeats()
+    assert log.messages() == [*["down peer=a", "up peer=a"] * 2, "down peer=b"]
+    for _ in range(3):
+        change(log, "b", is_up=False)
+    log.handler.summarize_repeats()
+    assert log.messages() == ["down peer=b", "down peer=b count=2"]
 
-    def end(peer: str) -> None:
-        log.handler.handle(
-            logging.makeLogRecord(
-                {"name": "gossipcar.faults", "msg": "over", "levelname": "INFO", "levelno": 20, "peer": peer}
-            )
-        )
 
+def test_recovery_is_logged_after_the_repeats_of_other_warnings() -> None:
+    log = Log()
     log.event("broken", why=1)
     log.event("broken", why=2)
-    end("a")
-    assert log.messages() == ["broken why=1", "broken why=2 count=1", "over peer=a"]
-    log.event("broken", why=3)
-    end("b")
-    assert log.messages() == [], "a peer that fails every other second cannot fill a disk"
+    change(log, "a", is_up=True)
+    assert log.messages() == ["broken why=1", "broken why=2 count=1", "up peer=a"]
+
+
+@pytest.mark.parametrize(("changes", "last"), [(1000, "up"), (1001, "down")])
+def test_flapping_subject_takes_eight_lines_a_minute(changes: int, last: str) -> None:
+    log = Log()
+    for number in range(changes):
+        change(log, "a", is_up=number % 2 == 1)
+    assert log.messages()[5:] == ["up peer=a", 'flapping subject=a so="its state is logged again within a minute"']
     log.handler.summarize_repeats()
-    assert log.messages() == ["broken why=3 count=1", "over peer=b count=1"]
+    assert log.messages() == [f"{last} peer=a count=1"]
+
+
+def test_subjects_beyond_a_hundred_are_summarized() -> None:
+    log = Log()
+    for number in range(1000):
+        change(log, str(number), is_up=False)
+    log.handler.summarize_repeats()
+    assert log.messages()[99:] == ["down peer=99", "down peer=100", "down peer=999 count=899"]
+
+
+def test_summary_says_when_the_repeats_happened() -> None:
+    log = Log()
+    for created in (0, 5, 47):
+        log.handler.handle(logging.makeLogRecord({"name": "a", "msg": "broken", "levelno": 30, "created": created}))
+    log.handler.summarize_repeats()
+    assert log.read().endswith(" count=2 first=1970-01-01T00:00:05Z last=1970-01-01T00:00:47Z\n")
 
 
 def test_summary_adds_up_the_counts_of_events() -> None:

@@ -8,12 +8,19 @@ from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.frontends.http.reports.problems import ProblemHistory
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.store.layer import StoreLayer
+from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.layer import SyncLayer
+from gossip.sync.peers.health import Health, health_of
+from gossip.sync.peers.member import DNS_LAG_SECONDS
+
+_MAX_LISTED_PEERS = 20
+"""The most addresses in one line of `/stats`."""
 
 
 @dataclass
@@ -34,9 +41,11 @@ class NodeStatus:
         self.setting_warnings = find_setting_warnings(self.context.settings, self.context.environ)
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
+        self.history = ProblemHistory(self.context)
 
     def tick(self) -> None:
         """Logs new warnings. Call this each second."""
+        self.history.sample()
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
         if self.sync.bootstrap.reads.is_open:
@@ -47,6 +56,7 @@ class NodeStatus:
         changing = [
             NodeWarning("memory", self.context.memory_limit.warning),
             NodeWarning("sessions", self.keyspace.protection.warning),
+            NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
@@ -59,7 +69,22 @@ class NodeStatus:
     def public_stats(self) -> dict[str, str]:
         """Returns the lines of `/stats` that peers and `doctor` also get over the peer port."""
         shared = ",".join(f"{name}:{value}" for name, value in shared_values(self.context.settings).items())
-        return {"name": self.context.settings.my_pod_name, "sharedSettings": shared, **self.context.cpu_limit.stats}
+        return {
+            "name": self.context.settings.my_pod_name,
+            "sharedSettings": shared,
+            **self.context.cpu_limit.stats,
+            "failingPeers": self._list_peers(Health.FAILING),
+            "leftPeers": self._list_peers(Health.LEFT),
+        }
+
+    def _list_peers(self, health: Health) -> str:
+        addresses = [str(address) for address, peer in self.sync.peers.shown().items() if health_of(peer) is health]
+        return ",".join(addresses[:_MAX_LISTED_PEERS])
+
+    def is_stalled(self) -> bool:
+        """Returns whether the node is not ready, and waits without a limit or for longer than a healthy start takes."""
+        reason = self.sync.bootstrap.not_ready_reason
+        return reason is not None and (reason.endswith(STRICT) or self.uptime() >= DNS_LAG_SECONDS)
 
     def uptime(self) -> int:
         """Returns the whole seconds since the node started."""

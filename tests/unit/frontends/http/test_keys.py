@@ -65,7 +65,7 @@ def test_values_can_be_asked_for_with_true() -> None:
     response = api.get("/keys?values=yes")
     assert (response.status, text_of(response)) == (
         422,
-        "values must be 1 or 0: with 1, the response includes the values\n",
+        "values must be 1 or 0: with 1, the response includes the values; it is 'yes'\n",
     )
 
 
@@ -145,9 +145,9 @@ def test_deletion_with_a_limit_goes_on_after_the_last_key() -> None:
     [
         ("", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
         ("prefix=", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
-        ("prefix=a&limit=0", "limit must be a whole number from 1 to 10000, for example limit=1000\n"),
+        ("prefix=a&limit=0", "limit must be a whole number from 1 to 10000, for example limit=1000; it is '0'\n"),
         ("prefix=a&prefix=b", "give one prefix; send a request for each\n"),
-        ("prefix=a&wait=x", "wait must be a number of peers, majority or all, for example wait=2\n"),
+        ("prefix=a&wait=x", "wait must be a number of peers, majority or all, for example wait=2; it is 'x'\n"),
     ],
 )
 def test_malformed_deletion_changes_nothing(query: str, message: str) -> None:

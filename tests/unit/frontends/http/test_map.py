@@ -149,11 +149,18 @@ def test_write_without_a_ttl_removes_the_expiry(api: Api) -> None:
     assert text_of(api.get("/map?k=a")) == "a=v\n"
 
 
-@pytest.mark.parametrize("ttl", ["", "0", "0.0", "-1", "x", "1e", "1e9999", "1000000001", "9" * 30, "nan", "inf", "1+"])
+@pytest.mark.parametrize("ttl", ["", "0", "0.0", "-1", "x", "1e", "1e9999", "1000000001", "9" * 30, "nan", "inf"])
 def test_invalid_ttl_is_refused(api: Api, ttl: str) -> None:
     message = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
-    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, message)
+    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, message + f"; it is '{ttl}'" * bool(ttl))
     assert api.values() == {}
+
+
+def test_error_shows_the_ttl_that_arrived(api: Api) -> None:
+    found = outcome(api.put("/map?k=a&ttl=2.592e+06"))[1].partition("; ")[2]
+    assert found == "it is '2.592e 06' (a + in a query is a space, so write it as %2B)"
+    assert api.put("/map?k=a&ttl=2.592e%2B06").status == 201
+    assert outcome(api.put(f"/map?k=a&ttl=%0A{'x' * 999}"))[1].endswith(f"; it is '\\n{'x' * 39}...'")
 
 
 def test_counter_returns_its_total() -> None:

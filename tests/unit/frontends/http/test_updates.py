@@ -36,7 +36,7 @@ def test_number_is_renewed_or_refused(api: Api) -> None:
     ("target", "message"),
     [
         ("/add?n=5", "name one counter, with up to 65516 bytes: POST /add?k=<key>&n=5"),
-        ("/add?k=a&n=some", "n must be a whole number of up to 18 digits, for example n=5"),
+        ("/add?k=a&n=some", "n must be a whole number of up to 18 digits, for example n=5; it is 'some'"),
         ("/renew?k=a&k=b&ttl=5", "name one key to renew: POST /renew?k=<key>&ttl=30"),
         ("/take", "name one key to take: POST /take?k=<key>"),
     ],

@@ -328,7 +328,7 @@ def test_long_poll_without_events_ends_with_an_id_to_continue_from(api: WatchApi
 @pytest.mark.parametrize("timeout", ["", "x", "-1", "300.1", "inf", "1e3"])
 def test_invalid_timeout_is_refused(api: WatchApi, timeout: str) -> None:
     message = "timeout must be a number of seconds, up to 300, for example timeout=30"
-    assert outcome(api.get(f"/watch?timeout={timeout}")) == (422, message)
+    assert outcome(api.get(f"/watch?timeout={timeout}")) == (422, message + f"; it is '{timeout}'" * bool(timeout))
 
 
 @pytest.mark.slow

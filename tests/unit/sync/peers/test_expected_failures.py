@@ -39,7 +39,7 @@ def client(clock):
 
 @pytest.mark.parametrize("fault", [PeerDead, PeerNoResponse, NobodyListens, NotAdmitted])
 def test_peer_that_never_starts_is_a_fault_after_a_minute(client, clock, fault) -> None:
-    for _ in range(7):
+    for _ in range(6):
         client.failed(PEER, fault("no answer"))
         clock.now += 10
     assert client.faults.counts == {}

@@ -544,9 +544,10 @@ def test_introduced_node_must_answer_before_it_gets_anything() -> None:
 def test_problem_ends_in_the_log_when_the_peer_answers(caplog: pytest.LogCaptureFixture, joining: bool) -> None:
     caplog.set_level(logging.INFO, "gossipcar.faults")
     table = Table(A, B)
+    table.failed(A, State.DEAD)  # no fault, so the first contact is no recovery
     table.succeeded(A, 1)
     for _ in range(2):
-        table.failed(B, State.DEAD)
+        table.failed(B, State.DEAD, fault="peer not reachable")
         table.heard(sender(2, joining=joining), "10.0.0.2")
         table.succeeded(B, 2)
         table.succeeded(B, 2)

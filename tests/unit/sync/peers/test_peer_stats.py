@@ -5,6 +5,8 @@ import math
 import pytest
 
 from gossip.parsing.address import Address
+from gossip.sync.peers.member import Member
+from gossip.sync.peers.overview import overview_of
 from gossip.sync.peers.peer_stats import PeerStats, PeerStatsTable, SyncState
 from gossip.sync.wire.messages import NodeMeta
 from tests.support.fakes import FakeMonotonicClock
@@ -119,7 +121,7 @@ def test_only_exchanges_change_the_sync_state_however_rare_they_are(
         reports.synced(A, succeeded)
     now.now += 200.0
     reports.called(sender(1), in_sync=False)
-    overview = reports.overview([A])
+    overview = overview_of({A: Member(node_id=1)}, reports)
     assert [peer.sync_state.value for peer in overview.peers] == [state]
     assert (overview.in_sync, overview.out_of_sync) == (state == "in sync", state == "different")
 
@@ -144,9 +146,10 @@ def test_restarted_peer_has_to_be_compared_again(now: FakeMonotonicClock) -> Non
     assert [peer.sync_state for peer in reports.latest()] == [SyncState.UNKNOWN]
 
 
-def test_address_without_contact_is_out_of_sync_only_after_a_failed_request(now: FakeMonotonicClock) -> None:
-    overview = PeerStatsTable(now, {A: 0.0, B: 999.0}.__getitem__).overview([A, B])
-    assert (overview.not_heard, overview.no_answer, overview.in_sync, overview.out_of_sync) == ([A, B], [B], 0, 1)
+def test_address_without_contact_is_out_of_sync_only_after_a_fault(now: FakeMonotonicClock) -> None:
+    members = {A: Member(failures=1), B: Member(failures=1, fault="peer not reachable")}
+    overview = overview_of(members, PeerStatsTable(now, lambda _: 999.0))
+    assert (overview.not_heard, overview.failing, overview.in_sync, overview.out_of_sync) == ([A, B], [B], 0, 1)
 
 
 def test_caller_is_stranded_once_each_peer_has_shown_to_be_another_node(now: FakeMonotonicClock) -> None:
