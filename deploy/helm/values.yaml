@@ -1,5 +1,6 @@
-# Set these values under the key `gossipcar` in your own chart.
+# Set these values under the key `gossipcar` in your own chart. The sidecar's log and `doctor` name any other.
 
+# A name, or {repository, tag}, which can also have `registry`, `digest` and `pullPolicy`.
 image: gossipcar:latest
 
 # Name of the headless Service, and so of the map; it may be a template. Changing it loses the map. Empty means
@@ -25,9 +26,22 @@ cachePrefixes: []
 # A JSON file in your chart with the map's initial values, such as flags.json. Include `gossipcar.seedConfigMap` once.
 seedFile: ""
 
+# Further fields for the pod of `gossipcar.seedHook`, such as `imagePullSecrets`, or `volumes` for `volumeMounts`.
+seedHookPodSpec: {}
+
+# Whether this release has the objects that are named after the map: the Service, the budget, the seed's ConfigMap and
+# hook, the PodMonitor and the alerts. Of several releases that share a map, only one can.
+sharedObjects: true
+
 # Labels of the PodMonitor and the PrometheusRule. kube-prometheus-stack ignores both unless the label `release` names
 # that chart's release.
 monitoringLabels: {}
+
+# The web address of docs/runbook.md in your clone of the repository, for the alerts' `runbook_url`.
+runbookUrl: ""
+
+# Alerts to leave out, such as [GossipcarNoPeers].
+disabledAlerts: []
 
 # Settings of the node (docs/reference/settings.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` for those ports.
 # The ports, the probes and the Service follow PEER_PORT, HEALTH_PORT and PEER_TLS_CERT.

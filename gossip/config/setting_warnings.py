@@ -10,9 +10,18 @@ from typing import NamedTuple
 
 from gossip.config.settings import SERVICE_LINK, SETTINGS, Settings
 from gossip.parsing.address import is_reachable
-from gossip.parsing.spelling import most_similar
+from gossip.parsing.spelling import fold, most_similar
 
 USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
+
+UNKNOWN_CHART_VALUES = "UNKNOWN_CHART_VALUES"
+"""The variable in which the Helm chart lists the values that it doesn't know, separated by commas."""
+
+CHART_VALUES = (
+    "image", "serviceName", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile", "seedHookPodSpec",
+    "sharedObjects", "monitoringLabels", "runbookUrl", "disabledAlerts", "env", "volumeMounts", "resources",
+    "securityContext",
+)  # fmt: skip
 
 _NAMES = [setting.name for setting in SETTINGS]
 _PREFIX = "GOSSIPCAR_"
@@ -71,9 +80,19 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
+    mistakes += map(_explain_chart_value, filter(None, environ.get(UNKNOWN_CHART_VALUES, "").split(",")))
     mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *find_unlikely_prefixes(settings)]
     open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
     return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
+
+
+def _explain_chart_value(name: str) -> str:
+    """Returns the warning about a value that the Helm chart doesn't know, with the likely spelling."""
+    candidates = {fold(setting): f"env.{setting}" for setting in _NAMES} | {fold(each): each for each in CHART_VALUES}
+    candidates |= {"maxmemory": "mapSize", "maxstorebytes": "mapSize", "imagepullpolicy": "image.pullPolicy"}
+    meant = most_similar(fold(name), candidates, cutoff=0.8)
+    advice = f"did you mean {candidates[meant]}?" if meant else "if it is for your own templates, move it elsewhere"
+    return f"the Helm chart ignores the value gossipcar.{name}; {advice}"
 
 
 def _find_unexpanded(settings: Settings) -> Iterator[str]:

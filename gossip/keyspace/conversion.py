@@ -166,7 +166,7 @@ class Converter:
             keys = census.unprotected_keys()
         slices = self._scan() if keys is None else _slices(keys)
         if self._convert_all(slices, _is_unprotected, self._protection.has_room):
-            log.info("protected values outside CACHE_PREFIXES", extra={"left": census.unprotected_count})
+            self._protection.log_protected()
 
     def _scan(self) -> Iterator[Sequence[bytes]]:
         """Yields all keys in slices. Each node begins at a random key, so that nodes seldom want the same keys."""

@@ -3,23 +3,30 @@
 A protected value takes its room until it expires, also after a rollback. And a node can't tell old sessions from an old
 cache, which a misspelt prefix leaves outside the prefixes. So it protects the values only without these obstacles:
 
-- No room: together with the other unevictable values, they would leave less than a quarter of the map.
+- No room: together with the other unevictable values, they would leave less than a quarter of the map. The evicted ones
+  still count, or each old cache would shrink until it fits. A new node learns of them from its peers.
 - A memcached port, at any node: its clients' values must stay evictable, and can look like sessions.
 - A peer's cache: a peer has a further prefix or `allkeys-lru`, so it means some of these values to be evictable.
-- Doubtful prefixes: no key has had them, and either they look like a mistake, or a peer still lacks the setting. So an
-  undone rollout of a misspelt prefix protects nothing. With a right prefix, protection begins at the first new pod.
+- Doubtful prefixes: a peer still lacks the setting, and one of the prefixes has had no key. Or none has, and they look
+  like a mistake. So an undone rollout of a misspelt prefix protects nothing. With right prefixes, protection begins at
+  the first new pod.
 """
 
 import logging
+import re
 from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
 
 from gossip.config.setting_warnings import find_unlikely_prefixes
 from gossip.config.settings import Settings
 from gossip.config.shared_settings import shared_values_in
 from gossip.keyspace.policy import ALLKEYS_LRU
+from gossip.store.keys.usage import measure_usage
 from gossip.store.store import Store
 
 MAX_PROTECTED_FILL = 3 / 4
+
+_NAMED_PREFIXES, _MIN_NAMED_SHARE = 5, 0.01
 
 _NO_ROOM = (
     f"protecting them would make over {MAX_PROTECTED_FILL:.0%} of the map unevictable: add the prefix of "
@@ -36,6 +43,28 @@ _UNKNOWN_PEER = "a peer doesn't answer, or is older than 0.9: finish the rollout
 log = logging.getLogger("gossipcar.policy")
 
 
+class _Load(NamedTuple):
+    """The bytes and the number of some values."""
+
+    size: int
+    values: int
+
+
+def describe_unevictable(sizes: Mapping[str, int], total_bytes: int, fill: float) -> str:
+    """Returns a sentence about the prefixes with the most unevictable bytes; empty if none has 1 % of the map.
+
+    `sizes` has those bytes by prefix. All values have `total_bytes`, which are the fraction `fill` of the map.
+    """
+    shares = sorted(((fill * size / total_bytes, prefix) for prefix, size in sizes.items() if size), reverse=True)
+    named = [
+        f"{repr(prefix) if prefix else 'keys without a prefix'} with {share:.0%}"
+        for share, prefix in shares[:_NAMED_PREFIXES]
+        if share >= _MIN_NAMED_SHARE
+    ]
+    advice = "if one is an old cache, and not the sessions, run `python gossipcar.py delete --prefix PREFIX`"
+    return f"these shares of the map are unevictable: {', '.join(named)}; {advice}" if named else ""
+
+
 class Protection:
     """Knows what keeps a node from protecting its unprotected values."""
 
@@ -45,6 +74,10 @@ class Protection:
         self._settings = settings
         self._ask_peers = ask_peers
         self._obstacle = ""
+        self._described_fill = 0.0
+        """The unevictable fill when the log last named the unevictable prefixes."""
+        self._evicted_before: _Load | None = None
+        """The unprotected values that were evicted before this node started; None until a peer has told its load."""
         self._serves_only_memcached = settings.memcached_port is not None and settings.redis_port is None
 
     @property
@@ -54,9 +87,26 @@ class Protection:
 
     def has_room(self) -> bool:
         """Returns whether a quarter of the map would be left for the cache and for new sessions."""
-        census = self._store.census
-        fill = self._store.capacity.unevictable_fill(census.unprotected_size, census.unprotected_count)
-        return fill <= MAX_PROTECTED_FILL
+        return self._store.capacity.unevictable_fill(*self._load()) <= MAX_PROTECTED_FILL
+
+    def _load(self) -> _Load:
+        census, before = self._store.census, self._evicted_before or _Load(0, 0)
+        return _Load(
+            census.unprotected_size + census.evicted_unprotected_size + before.size,
+            census.unprotected_count + census.evicted_unprotected + before.values,
+        )
+
+    @property
+    def load(self) -> str:
+        """`BYTES,NUMBER` of the unprotected values with the evicted ones, for peers; empty if none waits."""
+        return ",".join(map(str, self._load())) if self.is_needed else ""
+
+    def _adopt_load(self, peers: Iterable[Mapping[str, str]]) -> None:
+        """Takes the largest load of the peers for this node's own, once. Eviction changes neither."""
+        found = (re.fullmatch("([0-9]{1,15}),([0-9]{1,15})", stats.get("unprotectedLoad", "")) for stats in peers)
+        if self._evicted_before is None and (loads := [_Load(int(each[1]), int(each[2])) for each in found if each]):
+            theirs, own = max(loads), self._load()
+            self._evicted_before = _Load(max(0, theirs.size - own.size), max(0, theirs.values - own.values))
 
     def check(self) -> bool:
         """Looks for an obstacle, and logs a new one. Returns whether there is none. Blocks."""
@@ -65,6 +115,16 @@ class Protection:
         if self._obstacle not in ("", before, _UNKNOWN_PEER) and (warning := self.warning):
             log.warning("values outside CACHE_PREFIXES are not protected", extra={"problem": warning})
         return not self._obstacle
+
+    def log_protected(self) -> None:
+        """Logs the end of a conversion. Names the unevictable prefixes if their share has grown. Blocks."""
+        store, fields = self._store, dict[str, object](left=self._store.census.unprotected_count)
+        # Old pods add a few unprotected values all through a rollout, and those are not worth a walk through the map.
+        if (fill := store.capacity.unevictable_fill()) >= self._described_fill + _MIN_NAMED_SHARE:
+            self._described_fill, usage = fill, measure_usage(store)
+            sizes = {group.prefix.decode(): group.unevictable_size for group in usage.prefixes}
+            fields["so"] = describe_unevictable(sizes, usage.total.size, store.capacity.fill())
+        log.info("protected values outside CACHE_PREFIXES", extra=fields)
 
     @property
     def warning(self) -> str:
@@ -87,10 +147,14 @@ class Protection:
             return _MEMCACHED
         if not self.has_room():
             return _NO_ROOM
-        is_unproven = not self._store.census.has_seen_cache_key
-        if is_unproven and any(find_unlikely_prefixes(self._settings)):
+        unseen = self._store.census.unseen_prefixes
+        if unseen == self._store.cache_prefixes and any(find_unlikely_prefixes(self._settings)):
             return _DOUBTFUL
-        for theirs in map(shared_values_in, self._ask_peers()):
+        peers = [*self._ask_peers()]
+        self._adopt_load(peers)
+        if not self.has_room():
+            return _NO_ROOM
+        for theirs in map(shared_values_in, peers):
             if not theirs:
                 return _UNKNOWN_PEER
             if "MEMCACHED_WAIT" in theirs:  # a node leaves out the wait setting of a closed port
@@ -99,6 +163,6 @@ class Protection:
             are_cache_here = all(prefix.startswith(self._settings.cache_prefixes) for prefix in prefixes)
             if not are_cache_here or theirs.get("EVICTION_POLICY") == ALLKEYS_LRU.name:
                 return _OTHER_CACHE
-            if is_unproven and not prefixes:
+            if unseen and not prefixes:
                 return _DOUBTFUL
         return ""

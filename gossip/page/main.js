@@ -43,6 +43,7 @@ function showNode(stats, peers) {
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
+  showNotice('notes', 'Note', JSON.parse(stats.get('notes') || '[]').map(({ text }) => text).join('. '));
   showWarnings(JSON.parse(stats.get('warnings') || '[]'));
 }
 

@@ -6,7 +6,6 @@ from gossip.clock import MICROS
 from gossip.config.settings import MIN_ROUNDS_PER_TOMBSTONE, SettingError, Settings
 from gossip.context import Context
 from gossip.store.errors import StoreFull
-from gossip.store.maintenance.seeds import Seeds
 from gossip.store.maintenance.sweeper import Sweeper
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
@@ -28,13 +27,13 @@ class StoreLayer:
         seeded_keys = {key for key, _ in seeded.items()}
         prefixes = tuple(prefix.encode() for prefix in settings.cache_prefixes)
         self.store = Store(context.node_id, context.clock, limits, seeded_keys, settings.eviction_policy, prefixes)
-        self.seeds = Seeds(self.store, [*seeded.items()], settings.seed_file)
+        self.seeds = [*seeded.items()]
+        """The (key, entry) pairs of SEED_FILE at the node's start."""
         self.sweeper = Sweeper(self.store, each_second, context.now, context.threads)
 
-    def tick(self, has_map: bool) -> None:
-        """Does one second's upkeep."""
-        if has_map:
-            self.seeds.check()
+    def add_missing_seeds(self) -> None:
+        """Adds the seeds whose keys have no entry, so no value changes. Call this once the node has copied the map."""
+        self.store.merge([(key, entry) for key, entry in self.seeds if self.store.get_stored(key) is None])
 
 
 def store_limits(settings: Settings) -> StoreLimits:

@@ -18,12 +18,14 @@
     {{- fail (printf `in gossipcar.seedFile, %q is an object without a string as its "value": %s` $key $advice) -}}
   {{- end -}}
 {{- end -}}
+{{- if include "gossipcar.hasSharedObjects" $ -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "gossipcar.serviceName" $ }}-seed
 data:
   seed.json: {{ quote $text }}
+{{- end }}
 {{- end }}
 {{- end }}
 

@@ -10,6 +10,7 @@ gossipcar: {{ include "gossipcar.serviceName" . }}
 
 {{/* The headless Service through which the nodes find each other. */}}
 {{- define "gossipcar.service" -}}
+{{- if include "gossipcar.hasSharedObjects" . -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -24,9 +25,11 @@ spec:
       port: {{ include "gossipcar.peerPort" . }}
       protocol: TCP
 {{- end }}
+{{- end }}
 
 {{/* Lets a drain evict one pod of the map at a time. Leave it out if another budget selects the pods. */}}
 {{- define "gossipcar.podDisruptionBudget" -}}
+{{- if include "gossipcar.hasSharedObjects" . -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -45,4 +48,5 @@ spec:
     matchExpressions:
       - key: batch.kubernetes.io/job-name
         operator: DoesNotExist
+{{- end }}
 {{- end }}

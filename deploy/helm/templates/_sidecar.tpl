@@ -27,14 +27,15 @@
   {{- $_ := set $env "PEER_TLS_KEY" "/run/gossipcar-tls/tls.key" -}}
   {{- $_ := set $env "PEER_TLS_CA" "/run/gossipcar-tls/ca.crt" -}}
 {{- end -}}
+{{- with include "gossipcar.unknownValues" .root }}{{ $_ := set $env "UNKNOWN_CHART_VALUES" . }}{{ end -}}
 {{- $derived := include "gossipcar.derivedSettings" .root | fromJson -}}
 {{- /* Helm runs hooks before it creates the seed's ConfigMap. A pod waits only for the volumes that it mounts. */ -}}
 {{- if .isHook }}{{ $_ := unset $derived "SEED_FILE" }}{{ end -}}
 {{- $healthPort := include "gossipcar.healthPort" .root -}}
 {{- $probedPort := empty $healthPort | ternary "peers" "health" -}}
 - name: gossipcar
-  image: {{ $values.image | quote }}
-  imagePullPolicy: IfNotPresent
+  image: {{ include "gossipcar.image" .root | quote }}
+  imagePullPolicy: {{ include "gossipcar.imagePullPolicy" .root }}
   restartPolicy: Always
   terminationMessagePolicy: FallbackToLogsOnError
   env:

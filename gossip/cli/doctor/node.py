@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from gossip.cli.doctor import Finding, warning, wrong
+from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.cli.doctor.causes import HERE, check_cpu
 from gossip.cli.doctor.reports import check_agreement, check_readiness, check_releases, check_store
 from gossip.cli.doctor.usage import check_growth
@@ -52,8 +52,9 @@ class ExaminedNode:
         yield from check_growth(self.stats, self._url, self._token)
 
     def warnings(self) -> Iterator[Finding]:
-        """Yields the node's own warnings. A node before 0.9.0 tells none."""
-        return (warning(each["subject"], each["text"]) for each in json.loads(self.stats.get("warnings", "[]")))
+        """Yields the node's own warnings, and its notes. A node before 0.9.0 tells none."""
+        for name, finding in ("warnings", warning), ("notes", ok):
+            yield from (finding(each["subject"], each["text"]) for each in json.loads(self.stats.get(name, "[]")))
 
     def failing_peers(self, checked: Collection[Address]) -> Iterator[Finding]:
         """Yields an error for each failing peer, except for those that the doctor has `checked` itself."""

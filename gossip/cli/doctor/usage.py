@@ -6,6 +6,7 @@ from typing import Any
 from gossip.cli.doctor import Finding, ok, warning
 from gossip.cli.progress import count
 from gossip.client import Client, GossipcarError
+from gossip.keyspace.protection import describe_unevictable
 from gossip.observability.near_limit import WARN_FROM, Limit
 
 _TIMEOUT_SECONDS = 60.0
@@ -45,7 +46,11 @@ def check_growth(stats: Mapping[str, str], url: str, token: str | None) -> Itera
     except GossipcarError as error:
         yield warning("usage", f"the node here did not say what fills its map: {error}")
         return
-    if not prefixes:
+    if prefixes:
+        sizes = {group["prefix"]: group["unevictableBytes"] for group in usage["prefixes"]}
+        if unevictable := describe_unevictable(sizes, usage["bytes"], float(stats["fill"])):
+            yield ok("unevictable", unevictable)
+    else:
         yield from _suggest_cache_prefixes(usage, int(stats["nEvictions"]))
     yield from check_large_values(usage)
     yield from describe_usage(usage, float(stats["fill"]))

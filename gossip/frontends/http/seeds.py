@@ -69,14 +69,19 @@ def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, I
     """
     if not settings.seed_file:
         return {}
+    items, problems = load_seed_file(settings)
+    ignored_input.note("SEED_FILE", problems)
+    return _without_expired(items)
+
+
+def load_seed_file(settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
+    """Returns the items of SEED_FILE by key, and a sentence for each problem. Raises SettingError if it is unusable."""
     limit = max_seed_file_bytes(settings.max_store_bytes)
     try:
-        items, problems = parse_seeds(_read_text(settings.seed_file, limit), limit, settings.max_value_bytes)
+        return parse_seeds(_read_text(settings.seed_file, limit), limit, settings.max_value_bytes)
     except (HttpError, OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or error
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
-    ignored_input.note("SEED_FILE", problems)
-    return _without_expired(items)
 
 
 def max_seed_file_bytes(max_store_bytes: int) -> int:

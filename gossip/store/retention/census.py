@@ -35,10 +35,11 @@ class CacheCensus:
         self._lru = lru
         self._prefixes = cache_prefixes
         self._tag_memory = 0
-        self.has_seen_cache_key = False
-        """Whether any cache entry has had one of the prefixes."""
+        self.unseen_prefixes = cache_prefixes
+        """The prefixes that no cache entry has had."""
         self.evicted_tags = self.evicted_unprotected = 0
         """Numbers of tags and of unprotected values evicted since the start."""
+        self.evicted_unprotected_size = 0
         self.unprotected_count = self.unprotected_size = 0
         """Number and bytes of the unprotected values."""
         self._unprotected_keys: set[bytes] = set()
@@ -51,7 +52,8 @@ class CacheCensus:
     ) -> None:
         """Updates the counts for a key whose entry has changed. Call it after `LruIndex.on_change`."""
         if key.startswith(self._prefixes):
-            self.has_seen_cache_key = True
+            if key.startswith(self.unseen_prefixes):
+                self.unseen_prefixes = tuple(prefix for prefix in self.unseen_prefixes if not key.startswith(prefix))
             # Each fill and each eviction comes here. Comparing lengths first spares strings all further calls.
             if old and len(old.attributes) >= MIN_TYPED_BYTES and old_use and self._is_tag(key, old):
                 self._tag_memory -= entry_size(key, old) + ENTRY_OVERHEAD
@@ -89,6 +91,7 @@ class CacheCensus:
             self.evicted_tags += 1
         elif self.unprotected_count and not key.startswith(self._prefixes) and is_protectable(entry):
             self.evicted_unprotected += 1
+            self.evicted_unprotected_size += entry_size(key, entry)
 
     @property
     def early_eviction_warning(self) -> str:

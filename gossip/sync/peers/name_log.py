@@ -24,9 +24,13 @@ class NameLog:
     def __init__(self, now: Callable[[], MonotonicSeconds]) -> None:
         self._now = now
         self._lock = threading.Lock()
-        self._logged: BoundedDict[int, None] = BoundedDict(_MAX_REMEMBERED)
+        self._logged: BoundedDict[int, str] = BoundedDict(_MAX_REMEMBERED)
         self._minute_ends_at: MonotonicSeconds = -math.inf
         self._lines_left = 0
+
+    def name_of(self, node_id: int) -> str:
+        """Returns the pod name that was logged for a node ID; empty if none was."""
+        return self._logged.get(node_id) or ""
 
     def note(self, peer: NodeMeta) -> None:
         """Logs the sender of a message, if the message has its name and the sender is new."""
@@ -37,6 +41,6 @@ class NameLog:
                 self._minute_ends_at, self._lines_left = self._now() + 60, _LINES_PER_MINUTE
             if peer.node_id in self._logged or not self._lines_left:
                 return
-            self._logged[peer.node_id] = None
+            self._logged[peer.node_id] = peer.name
             self._lines_left -= 1
         log.info("new peer", extra={"origin": f"{peer.node_id:016x}", "pod": peer.name})

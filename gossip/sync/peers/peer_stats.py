@@ -104,7 +104,7 @@ class PeerStatsTable:
         since its last answer, and infinity if the address is no longer a peer's."""
         self._now = now
         self._last_failure = last_failure
-        self._name_log = NameLog(now)
+        self.name_log = NameLog(now)
         self._lock = threading.Lock()
         self._latest: dict[int, PeerStats] = {}
         """Stats by node ID, ordered from the least to the most recently heard peer."""
@@ -116,7 +116,7 @@ class PeerStatsTable:
         `in_sync` says whether both nodes had the same entries, `round_trip` is in seconds, and `offset` is the
         microseconds by which the peer's clock is ahead.
         """
-        self._name_log.note(sender)
+        self.name_log.note(sender)
         with self._lock:
             stats = self._update(sender, in_sync)
             for other in [*self._latest.values()]:
@@ -147,7 +147,7 @@ class PeerStatsTable:
 
     def called(self, sender: NodeMeta, in_sync: bool) -> None:
         """Records a sync that a peer began with this node."""
-        self._name_log.note(sender)
+        self.name_log.note(sender)
         with self._lock:
             stats = self._update(sender, in_sync)
             if stats.uncalled_since is None and (not stats.address or self._last_failure(stats.address) == math.inf):

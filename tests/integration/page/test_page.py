@@ -73,11 +73,16 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
     assert browser.texts(".problem") == []
 
 
-def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: FakeNode) -> None:
+def test_current_problems_are_marked_and_past_ones_dated(browser: Browser, node: FakeNode) -> None:
+    problems = [
+        ("acks", "redis", 4, 0, True),
+        *(("refusedCommands", f"redis {name}", 2, 900, True) for name in ("lpush", "zpopmin", "xadd", "sort")),
+        ("failedAtomicCommands", "busy", 2, 75, False),
+        ("failedAtomicCommands", "no_majority", 1, 4000, False),
+    ]
+    fields = "subject", "kind", "count", "secsAgo", "current"
     node.stats |= {
-        "nUnackedWrites": 4,
-        "refusedCommands": "redis lpush:5,redis zpopmin:2,redis xadd:1,memcached unknown:1",
-        "failedAtomicCommands": "busy:2,no_majority:1",
+        "problems": json.dumps([dict(zip(fields, problem, strict=True)) for problem in problems]),
         "nPeerFaults": 6,
         "nStrangerReqs": 6,
         "nCacheHits": 3,
@@ -86,7 +91,11 @@ def test_failed_commands_and_unacked_writes_are_marked(browser: Browser, node: F
     }
     browser.open(node.url)
     browser.wait_for_text("#verdict", "No peers yet")
-    assert browser.texts(".problem dd") == ["4", "3 (busy, no_majority)", "9 (lpush, zpopmin, xadd, …)"]
+    assert browser.texts(".problem dd") == [
+        "4 (redis; last just now)",
+        "8 (redis lpush, redis zpopmin, redis xadd, …; last 15 min ago)",
+    ]
+    assert facts(browser)["Atomic, failed"] == "3 (busy, no_majority; last 1 min 15 s ago)"
     assert (facts(browser)["Hit rate"], facts(browser)["Lag, p99"]) == ("75 %", "> 5 min")
     assert (facts(browser)["Problems with peers"], facts(browser)["Strangers refused"]) == ("0", "6")
 

@@ -57,7 +57,7 @@ found = any(sys.argv[1] in line for line in p.stdout)
 p.terminate(), p.wait(), sys.exit(not found)' "$@"; }
         set -e
         gossipcar put a 1; gossipcar get a; gossipcar renew a 60; gossipcar add n 2; gossipcar keys
-        gossipcar export | gossipcar import; gossipcar take a; gossipcar delete n; gossipcar limit l --max 1 --per 9
+        gossipcar export | gossipcar import; gossipcar take a; gossipcar delete n; gossipcar limit l 1 9
         gossipcar peers; gossipcar stats; gossipcar doctor
         (while gossipcar put w seen && gossipcar publish news seen; do :; done) >/dev/null 2>&1 &
         until_line seen gossipcar watch; until_line seen gossipcar subscribe news; kill $!

@@ -7,9 +7,13 @@ import subprocess
 import pytest
 import yaml
 
+from gossip.config.setting_warnings import CHART_VALUES, find_setting_warnings
+from gossip.config.settings import load_settings
 from tests.integration.metrics.promtool import promtool
 from tests.packaging.manifests.documented import (
+    HELM,
     HELM_FLAGS,
+    HELM_HOOK,
     HELM_LABELS,
     HELM_MONITORING,
     HELM_PAGE,
@@ -18,7 +22,7 @@ from tests.packaging.manifests.documented import (
     HELM_VALUES,
     write_chart,
 )
-from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse, schema_errors
 from tests.support.nodes import ROOT
 from tests.support.releases import write_release
 
@@ -147,6 +151,77 @@ def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
     assert "SEED_FILE" not in manifest.environ
 
 
+def test_unknown_values_have_no_effect_and_the_node_names_them(tmp_path):
+    expected = {
+        "cachePrefix: [c/]": ["cachePrefix; did you mean cachePrefixes?"],
+        "mapsize: 1Mi, seed_file: a": ["mapsize; did you mean mapSize?", "seed_file; did you mean seedFile?"],
+        "redisPort: 6379": ["redisPort; did you mean env.REDIS_PORT?"],
+        "image: {repository: a, version: '1'}": ["image.version; if it is for your own templates, move it elsewhere"],
+        "global: {a: 1}, enabled: true, env: {REDIS_PORT: 6379}": [],
+    }
+    for values, manifest in render_each(tmp_path, expected).items():
+        environ = {"UNKNOWN_CHART_VALUES": manifest.environ.get("UNKNOWN_CHART_VALUES", ""), "PEER_HOST": "127.0.0.1"}
+        warnings = [text for _, text in find_setting_warnings(load_settings({}, environ), environ)]
+        assert warnings == [f"the Helm chart ignores the value gossipcar.{text}" for text in expected[values]]
+        assert (manifest.environ["MAX_STORE_BYTES"], manifest.environ.get("CACHE_PREFIXES")) == ("67108864", None)
+    assert [*CHART_VALUES] == [*yaml.safe_load((HELM / "values.yaml").read_text())]
+
+
+def test_condition_of_the_dependency_is_no_unknown_value(tmp_path):
+    chart = write_chart(tmp_path, values="gossipcar: {install: true}")
+    text = (tmp_path / "Chart.yaml").read_text().replace('"*"', '"*", condition: "a.b, gossipcar.install"')
+    (tmp_path / "Chart.yaml").write_text(text)
+    assert "UNKNOWN_CHART_VALUES" not in helm("template", chart)
+
+
+def test_image_is_a_string_or_has_a_repository_and_a_tag(tmp_path):
+    expected = {
+        "image: a/b:1": ("a/b:1", "IfNotPresent"),
+        "image: {repository: a/b, tag: 0.12.0}": ("a/b:0.12.0", "IfNotPresent"),
+        "image: {registry: r:5000, repository: b, tag: 20270101, pullPolicy: Always}": ("r:5000/b:20270101", "Always"),
+        "image: {repository: b, tag: '', digest: 'sha256:0a'}": ("b@sha256:0a", "IfNotPresent"),
+    }
+    nodes = {values: manifest.node for values, manifest in render_each(tmp_path, expected).items()}
+    assert {values: (node["image"], node["imagePullPolicy"]) for values, node in nodes.items()} == expected
+
+
+def test_seed_hook_imports_the_file_through_a_sidecar_of_its_own(tmp_path):
+    (tmp_path / "flags.json").write_text(HELM_FLAGS)
+    values = """
+gossipcar:
+  seedFile: flags.json
+  env: {CLIENT_TOKEN_FILE: /token/token, WAIT_FOR_SUCCESSOR: "on"}
+  volumeMounts: [{name: token, mountPath: /token}]
+  seedHookPodSpec: {imagePullSecrets: [{name: pull}], volumes: [{name: token, secret: {secretName: token}}]}
+"""
+    chart = write_chart(tmp_path, HELM_HOOK, values)
+    (job,) = documents = parse(helm("template", "live", chart))
+    assert schema_errors(documents, VERSIONS[:1]) == []
+    annotations, pod = job["metadata"]["annotations"], job["spec"]["template"]["spec"]
+    assert (annotations["helm.sh/hook"], annotations["argocd.argoproj.io/hook"]) == (
+        "post-upgrade,post-rollback",
+        "PostSync",
+    )
+    environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
+    names = "CLIENT_TOKEN_FILE", "WAIT_FOR_SUCCESSOR", "BOOTSTRAP_POLICY", "CLIENT_HOST"
+    assert [environ[name] for name in names] == ["", "off", "strict", "127.0.0.1"]
+    url = f"http://127.0.0.1:{environ['CLIENT_PORT']}"
+    assert pod["containers"][0]["args"] == ["import", environ["SEED_FILE"], "--url", url]
+    assert [volume["name"] for volume in pod["volumes"]] == ["gossipcar-peers", "gossipcar-seed", "token"]
+    assert pod["imagePullSecrets"] == [{"name": "pull"}]
+    assert parse(helm("template", chart, "--set=gossipcar.seedFile=")) == []
+    with pytest.raises(AssertionError, match='volumeMounts has "token": add that volume to'):
+        helm("template", chart, "--set=gossipcar.seedHookPodSpec.volumes=null")
+
+
+def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
+    (tmp_path / "flags.json").write_text(HELM_FLAGS)
+    chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HELM_SEED)
+    whole = parse(helm("template", chart))
+    assert len(whole) == 7
+    assert parse(helm("template", chart, "--set=gossipcar.sharedObjects=false")) == [only("Deployment", whole)]
+
+
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory):
     """The page's chart with monitoring, whose library is packaged, as by `helm dependency update`."""
@@ -167,6 +242,18 @@ def test_pod_monitor_scrapes_this_map_at_its_port(monitored, secret, port):
     assert monitor["spec"]["selector"] == {"matchLabels": {"gossipcar": "live-shop-peers"}}
     assert monitor["spec"]["podTargetLabels"] == ["gossipcar"]
     assert [Manifest(documents).ports[each["port"]] for each in monitor["spec"]["podMetricsEndpoints"]] == [port]
+
+
+def test_alerts_link_to_the_runbook_and_can_be_left_out(monitored):
+    options = "--set=gossipcar.runbookUrl=https://git.example/runbook.md,gossipcar.disabledAlerts={GossipcarNoPeers}"
+    (group,) = only("PrometheusRule", parse(helm("template", monitored, options)))["spec"]["groups"]
+    (all_alerts,) = yaml.safe_load((ROOT / "deploy" / "alerts.yaml").read_text())["groups"]
+    names = [rule["alert"] for rule in all_alerts["rules"] if rule["alert"] != "GossipcarNoPeers"]
+    assert [(rule["alert"], rule["annotations"]["runbook_url"]) for rule in group["rules"]] == [
+        (name, f"https://git.example/runbook.md#{name.lower()}") for name in names
+    ]
+    with pytest.raises(AssertionError, match='disabledAlerts has "NoPeers", but'):
+        helm("template", monitored, "--set=gossipcar.disabledAlerts=GossipcarClockOff\\, NoPeers")
 
 
 def test_rules_are_those_of_alerts_yaml_and_fire_only_for_this_map(monitored, tmp_path):

@@ -11,3 +11,8 @@ def switch_dns(script: str, state: str) -> None:
 def switch(script: str, state: str, machine: str) -> None:
     """Cut the power of a machine (`off`), or start it again (`on`)."""
     subprocess.run([script, state, machine], check=True, timeout=60)
+
+
+def switch_dns_cache(script: str, state: str) -> None:
+    """Lets the cluster's DNS server cache its answers for 30 s (`on`), or ends that (`off`)."""
+    subprocess.run([script, "cache", state], check=True, timeout=60)

@@ -39,6 +39,12 @@ class Install:
     def pod_names(self) -> list[str]:
         return [pod["name"] for pod in self._pods()]
 
+    def running_pods(self) -> list[dict]:
+        """Returns the pods that are not stopping, the youngest first."""
+        pods = json.loads(self._application.run("get", "pods", "-l", f"app={self.name}", "-o", "json"))["items"]
+        running = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+        return sorted(running, key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True)
+
     def redis(self, *commands: str, pod: str = "") -> list[str]:
         """Returns the replies of one pod to commands whose replies are no arrays."""
         client = [pod or f"deployment/{self.name}", "-c", "gossipcar", "--", "python", "-c", _REDIS_CLIENT]

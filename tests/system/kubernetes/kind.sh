@@ -24,9 +24,10 @@ dns() {
     "${kubectl[@]}" scale deployment/coredns --replicas=$replicas
     [ "$1" = on ] || "${kubectl[@]}" wait --for=delete pod -l k8s-app=kube-dns --timeout=50s
 }
+cache() { :; } # kind's DNS server keeps its own configuration
 down() { kind delete cluster --name $NAME --kubeconfig "$KUBECONFIG"; }
 
 case ${1:-} in
-    up | load | off | on | dns | down) "$@" ;;
+    up | load | off | on | dns | cache | down) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$0" ;;
 esac

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Starts Kubernetes on this computer, without a registry or a virtual machine. For tests only. It needs root, cgroup v1,
 # micromamba, and from Debian containerd, runc, iptables and iproute2.
-#     machines.sh up          start a cluster of three machines, m1 to m3, and print the path of its kubeconfig
-#     machines.sh load FILE   load an archive of `docker save` into all machines
-#     machines.sh off NAME    cut the power of a machine
-#     machines.sh on NAME     start it again
-#     machines.sh dns off|on  freeze the DNS server, so that lookups time out, or let it continue
-#     machines.sh down        stop everything
+#     machines.sh up            start a cluster of three machines, m1 to m3, and print the path of its kubeconfig
+#     machines.sh load FILE     load an archive of `docker save` into all machines
+#     machines.sh off NAME      cut the power of a machine
+#     machines.sh on NAME       start it again
+#     machines.sh dns off|on    freeze the DNS server, so that lookups time out, or let it continue
+#     machines.sh cache on|off  let the DNS server cache answers for 30 s, or end that
+#     machines.sh down          stop everything
 # Each "machine" has its own processes, mounts and network. So pods cross a network, and a machine can fail by itself.
 # Its folder is $KUBERNETES_FOLDER, /tmp/gossipcar-kubernetes by default, and not below /var.
 # The programs in it stay for the next start.
@@ -142,6 +143,12 @@ dns() {
     in_cluster -p bash -c "kill -$signal $(cat "$FOLDER/log/dns.pid")" # an ID in the cluster's PID namespace
 }
 
+cache() {
+    sed -i '/^  cache 30$/d' "$FOLDER/Corefile"
+    [ "$1" = off ] || sed -i 's/^  loadbalance$/  cache 30\n&/' "$FOLDER/Corefile"
+    in_cluster -p bash -c "kill -USR1 $(cat "$FOLDER/log/dns.pid")" # CoreDNS reads its file again
+}
+
 _power() { # runs in the cluster's namespaces
     local name=$1 pid folder file
     while ip link show "lan-$name" >/dev/null 2>&1; do sleep 0.1; done # the kernel removes the old one a bit later
@@ -248,6 +255,6 @@ down() {
 }
 
 case ${1:-} in
-    up | load | off | on | dns | down | _control_plane | _power | _machine) "$@" ;;
+    up | load | off | on | dns | cache | down | _control_plane | _power | _machine) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$SELF" ;;
 esac

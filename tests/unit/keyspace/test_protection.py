@@ -118,6 +118,53 @@ def test_doubtful_prefix_protects_nothing_until_a_key_has_it(prefix, peers_prefi
     assert nodes.evictable(b"old/0") == [False] * 3
 
 
+def test_old_cache_is_not_protected_once_eviction_has_shrunk_it():
+    limits = StoreLimits(store_bytes=100_000)
+    nodes = after_rollout(99, limits)
+    write(nodes.first, "other/", 40)
+    nodes.tick(5, converters=slice(1))
+    assert nodes.evictable(b"old/98") == [True] * 3
+
+    # The next pod of the rollout has seen no eviction.
+    later = Nodes(limits=limits, **SETTING).copy(nodes.first)
+    later.peer_stats = [nodes.first.status.public_stats()]
+    later.tick(5)
+    assert later.evictable(b"old/98") == [True] * 3
+    assert write(later.first, "session/", 90) == {"+OK"}
+
+
+def test_sessions_beside_a_full_cache_that_keeps_its_prefix_are_protected():
+    old = Api(node_id=9)
+    write(old, "other/", 70)
+    write(old, "session/", 29)
+    nodes = Nodes(limits=StoreLimits(store_bytes=100_000), **SETTING).copy(old)
+    write(nodes.first, "other/new/", 60)
+    nodes.peer_stats = [nodes.first.status.public_stats()]
+    nodes.tick(5)
+    assert nodes.evictable(b"session/0") == [False] * 3
+
+
+def test_each_prefix_needs_a_key_only_while_a_peer_lacks_the_setting():
+    nodes = after_rollout(2, CACHE_PREFIXES="other/,cahce/")
+    write(nodes.first, "other/", 1)
+    nodes.peer_stats.append(stats_of({}))
+    nodes.tick(5)
+    assert nodes.evictable(b"old/0") == [True] * 3
+    nodes.peer_stats.pop()
+    nodes.tick(5)
+    assert nodes.evictable(b"old/0") == [False] * 3
+
+
+def test_log_names_what_has_become_unevictable(caplog):
+    caplog.set_level("INFO")
+    nodes = after_rollout(69, StoreLimits(store_bytes=100_000))
+    nodes.tick(5)
+    assert {record.so for record in caplog.records if hasattr(record, "so")} == {
+        "these shares of the map are unevictable: 'old/' with 69%; if one is an old cache, and not the sessions, run "
+        "`python gossipcar.py delete --prefix PREFIX`"
+    }
+
+
 def test_node_says_so_if_eviction_was_faster_than_the_protection():
     nodes = after_rollout(20, StoreLimits(store_bytes=100_000))
     write(nodes.first, "other/", 150)

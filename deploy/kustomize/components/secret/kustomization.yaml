@@ -1,5 +1,5 @@
 # Only nodes with the same peer secret can sync. Create the Secret first, once per namespace:
-# kubectl create secret generic gossipcar-peers --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
+# kubectl get secret gossipcar-peers || kubectl create secret generic gossipcar-peers --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 # If pods without a secret already hold a map, roll out the component `secret-permissive` before this one.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

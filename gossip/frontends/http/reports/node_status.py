@@ -9,6 +9,7 @@ from gossip.context import Context
 from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.problems import ProblemHistory
+from gossip.frontends.http.seed_drift import SeedDrift
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
@@ -41,6 +42,7 @@ class NodeStatus:
         self.setting_warnings = find_setting_warnings(self.context.settings, self.context.environ)
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
+        self.seed_drift = SeedDrift(self.storage.store, self.context.settings, self.storage.seeds, self._pod_of)
         self.history = ProblemHistory(self.context)
 
     def tick(self) -> None:
@@ -50,6 +52,7 @@ class NodeStatus:
         note_expiries(self._expiries)
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
+            self.seed_drift.check()
 
     def warnings(self) -> list[NodeWarning]:
         """Returns all that the node warns about now."""
@@ -60,11 +63,19 @@ class NodeStatus:
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
-            NodeWarning("seeds", self.storage.seeds.warning),
+            NodeWarning("seeds", self.seed_drift.warning),
             *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
             *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),
         ]
         return [*self.setting_warnings, *(warning for warning in changing if warning.text)]
+
+    def notes(self) -> list[NodeWarning]:
+        """Returns the remarks for the doctor and the status page that are no problems, or not yet."""
+        return [NodeWarning("seeds", self.seed_drift.note)] if self.seed_drift.note else []
+
+    def _pod_of(self, node_id: int) -> str:
+        is_own = node_id == self.context.node_id
+        return self.context.settings.my_pod_name if is_own else self.sync.peers.stats.name_log.name_of(node_id)
 
     def public_stats(self) -> dict[str, str]:
         """Returns the lines of `/stats` that peers and `doctor` also get over the peer port."""
@@ -75,6 +86,7 @@ class NodeStatus:
             **self.context.cpu_limit.stats,
             "failingPeers": self._list_peers(Health.FAILING),
             "leftPeers": self._list_peers(Health.LEFT),
+            "unprotectedLoad": self.keyspace.protection.load,
         }
 
     def _list_peers(self, health: Health) -> str:

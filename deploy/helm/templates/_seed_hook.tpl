@@ -1,0 +1,63 @@
+{{/* A Job that imports the seed file after each upgrade and rollback. Empty without the value `seedFile`. */}}
+{{- define "gossipcar.seedHook" -}}
+{{- if and .Values.gossipcar.seedFile (include "gossipcar.hasSharedObjects" .) -}}
+{{- $values := .Values.gossipcar -}}
+{{- /* Only the importer uses this node's client port, so it needs neither a token nor the right to open port 80. */ -}}
+{{- $port := "46749" -}}
+{{- $env := dict "WAIT_FOR_SUCCESSOR" "off" "CLIENT_HOST" "127.0.0.1" "CLIENT_PORT" $port "CLIENT_TOKEN_FILE" "" -}}
+{{- $pod := $values.seedHookPodSpec | default dict -}}
+{{- $volumes := concat (include "gossipcar.volumes" . | fromYamlArray) ($pod.volumes | default list) -}}
+{{- $names := list -}}
+{{- range $volumes }}{{ $names = append $names .name }}{{ end -}}
+{{- range $values.volumeMounts -}}
+  {{- if not (has .name $names) -}}
+    {{- fail (printf "gossipcar.volumeMounts has %q: add that volume to gossipcar.seedHookPodSpec.volumes" .name) -}}
+  {{- end -}}
+{{- end -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "gossipcar.serviceName" . | trunc 58 | trimSuffix "-" }}-seed
+  annotations:
+    helm.sh/hook: post-upgrade,post-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    argocd.argoproj.io/hook: PostSync
+    argocd.argoproj.io/hook-delete-policy: BeforeHookCreation,HookSucceeded
+spec:
+  backoffLimit: 2
+  activeDeadlineSeconds: 600
+  template:
+    metadata:
+      labels:
+        {{- include "gossipcar.podLabels" . | nindent 8 }}
+      annotations:
+        {{- include "gossipcar.podAnnotations" . | nindent 8 }}
+    spec:
+      {{- with omit $pod "volumes" }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
+      {{- /* With `Never`, some releases of Kubernetes start no container after the sidecar has restarted. */}}
+      restartPolicy: OnFailure
+      initContainers:
+        {{- include "gossipcar.container" (dict "root" . "env" $env) | nindent 8 }}
+      containers:
+        - name: import
+          image: {{ include "gossipcar.image" . | quote }}
+          imagePullPolicy: {{ include "gossipcar.imagePullPolicy" . }}
+          args: [import, /run/gossipcar-seed/seed.json, --url, "http://127.0.0.1:{{ $port }}"]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests: {cpu: 50m, memory: 64Mi}
+            limits:
+              memory: 128Mi
+              {{- with (($values.resources | default dict).limits | default dict).cpu }}
+              cpu: {{ quote . }}
+              {{- end }}
+          securityContext:
+            {{- toYaml $values.securityContext | nindent 12 }}
+          volumeMounts:
+            - {name: gossipcar-seed, mountPath: /run/gossipcar-seed, readOnly: true}
+      volumes:
+        {{- toYaml $volumes | nindent 8 }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,54 @@
+{{/* The image's name. The value is a string, or has `repository` and `tag`, as in most charts. */}}
+{{- define "gossipcar.image" -}}
+{{- $image := .Values.gossipcar.image -}}
+{{- if kindIs "map" $image -}}
+  {{- with $image.registry }}{{ . }}/{{ end -}}
+  {{- $image.repository | default "gossipcar" -}}
+  {{- /* Helm reads numbers as floats, and without toJson it prints 20270101 as 2.0270101e+07. */ -}}
+  {{- with $image.tag }}:{{ kindIs "string" . | ternary . (toJson .) }}{{ end -}}
+  {{- with $image.digest }}@{{ . }}{{ end -}}
+{{- else -}}
+  {{- $image | default "" -}}
+{{- end -}}
+{{- end }}
+
+{{/* The image's pull policy. */}}
+{{- define "gossipcar.imagePullPolicy" -}}
+{{- $image := .Values.gossipcar.image -}}
+{{ (kindIs "map" $image | ternary $image dict).pullPolicy | default "IfNotPresent" }}
+{{- end }}
+
+{{/*
+The names under `gossipcar` that the chart doesn't know, separated by commas. The node warns about them, and has the
+same list. They don't fail the render, because a chart that has one may be running.
+*/}}
+{{- define "gossipcar.unknownValues" -}}
+{{- $known := list
+  "image" "serviceName" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile" "seedHookPodSpec"
+  "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env" "volumeMounts" "resources" "securityContext"
+-}}
+{{- /* Helm adds `global`. `enabled` is the usual condition, also in a parent chart, whose conditions are hidden here. */ -}}
+{{- $known = concat $known (list "global" "enabled") -}}
+{{- range $dependency := .Chart.Dependencies -}}
+  {{- range $condition := splitList "," $dependency.Condition -}}
+    {{- $path := trim $condition | splitList "." -}}
+    {{- if and (eq (first $path) "gossipcar") (rest $path) }}{{ $known = append $known (index $path 1) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- $unknown := list -}}
+{{- range $name, $_ := .Values.gossipcar -}}
+  {{- if not (has $name $known) }}{{ $unknown = append $unknown $name }}{{ end -}}
+{{- end -}}
+{{- if kindIs "map" .Values.gossipcar.image -}}
+  {{- range $name, $_ := omit .Values.gossipcar.image "registry" "repository" "tag" "digest" "pullPolicy" -}}
+    {{- $unknown = append $unknown (print "image." $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- join "," $unknown -}}
+{{- end }}
+
+{{/* Not empty if this release renders the objects that are named after the map. */}}
+{{- define "gossipcar.hasSharedObjects" -}}
+{{- /* With --reuse-values from an older chart, the value is missing. */ -}}
+{{- if ne (toString .Values.gossipcar.sharedObjects | lower) "false" }}yes{{ end -}}
+{{- end }}

@@ -1,0 +1,138 @@
+"""Names the keys whose value in the map differs from SEED_FILE as the file is now. It changes no value.
+
+Kubernetes updates a mounted ConfigMap in running pods, so a file from git and the map can drift apart.
+
+Invariant: a text names keys, but never their values, which may be secrets.
+"""
+
+import heapq
+import logging
+import os
+import shlex
+import stat
+import time
+from collections.abc import Callable, Iterable
+
+from gossip.clock import MICROS, UnixMicros
+from gossip.config.settings import SettingError, Settings
+from gossip.frontends.http.seeds import load_seed_file
+from gossip.keyspace.attributes import Item
+from gossip.store.entries.entry import Entry
+from gossip.store.entries.revisions import is_seed
+from gossip.store.store import Store
+
+MOUNT_LAG_MICROS = 120 * MICROS
+"""How long a changed ConfigMap may take to reach a pod. A write of that age may be the import of the coming file."""
+
+MAX_REREAD_BYTES = 2 * 2**20
+"""A larger file is not read again, because parsing it beside a full map could exceed the memory limit of all pods."""
+
+_KEYS_PER_SECOND = 1_000
+"""The most seeds that are compared per second, on average. A larger file is compared less often."""
+
+_NAMED, _KEY_CHARACTERS = 20, 100
+"""The most keys that a text names, and the most characters of each."""
+
+_Version = tuple[int, int, int]
+"""A file's inode, time of change and size."""
+
+log = logging.getLogger("gossipcar.node")
+
+
+class SeedDrift:
+    """The differences between the map and SEED_FILE. One thread calls `check`."""
+
+    def __init__(
+        self, store: Store, settings: Settings, seeds: Iterable[tuple[bytes, Entry]], pod_of: Callable[[int], str]
+    ) -> None:
+        """`seeds` are those that the node has started with. `pod_of` returns a node ID's pod; empty if unknown."""
+        self._store = store
+        self._settings = settings
+        self._seeds = {key: Item(entry.value or b"", entry.attributes) for key, entry in seeds}
+        self._pod_of = pod_of
+        self._version: _Version | None = None
+        self._read_at: UnixMicros = store.clock.wall()
+        self._file_error = ""
+        self._drifted: set[bytes] = set()
+        self._checks_to_skip = 0
+        self.warning = ""
+        """A sentence that names the differing keys and the remedy, or says why the file is unusable; or empty."""
+        self.note = ""
+        """A sentence that names the differing keys whose writes are so recent that the file may lag; or empty."""
+
+    def check(self) -> None:
+        """Updates both sentences, and logs the warning if further keys differ. Call this each second, while the node
+        has the map."""
+        if self._checks_to_skip:
+            self._checks_to_skip -= 1
+            return
+        self._reread()
+        self._checks_to_skip = len(self._seeds) // _KEYS_PER_SECOND
+        differing = {key for key, seed in self._seeds.items() if self._differs(key, seed)}
+        recent = set(filter(self._is_recent, differing))
+        drifted = differing - recent
+        self.note = self._describe_recent(recent) if recent else ""
+        self.warning = self._file_error or (self._describe_drift(drifted) if drifted else "")
+        if drifted - self._drifted:
+            log.warning("initial values differ from SEED_FILE", extra={"problem": self.warning})
+        self._drifted = drifted
+
+    def _reread(self) -> None:
+        version = _version_of(self._settings.seed_file)
+        if version is None or version == self._version:
+            return
+        self._version, self._read_at = version, self._store.clock.wall()
+        try:
+            self._seeds, self._file_error = load_seed_file(self._settings)[0], ""
+        except SettingError as error:
+            self._seeds, self._file_error = {}, f"the changed {error}; repair it, because no new node can start"
+            log.warning("changed files cannot be used", extra={"problem": self._file_error})
+
+    def _differs(self, key: bytes, seed: Item) -> bool:
+        entry = self._store.get(key)
+        has_expired = 0 < seed.expires_at <= self._store.clock.wall()
+        return not has_expired and (entry is None or entry.value != seed.value)
+
+    def _is_recent(self, key: bytes) -> bool:
+        entry = self._store.get_stored(key)
+        return entry is not None and entry.stamp > max(self._read_at, self._store.clock.wall() - MOUNT_LAG_MICROS)
+
+    def _describe_recent(self, keys: set[bytes]) -> str:
+        return (
+            f"recent writes differ from SEED_FILE: {self._name_keys(keys)}; if they come from a changed file, it may "
+            "take two minutes to reach this pod"
+        )
+
+    def _describe_drift(self, keys: set[bytes]) -> str:
+        command = f"python gossipcar.py import {shlex.quote(os.path.abspath(self._settings.seed_file))}"
+        return (
+            f"SEED_FILE differs from the map for {self._name_keys(keys)}; the map keeps its values until all pods are "
+            f"lost; to apply the file, run `{command}`, which also replaces what clients have written to its keys"
+        )
+
+    def _name_keys(self, keys: set[bytes]) -> str:
+        named = (
+            f"{key.decode()[:_KEY_CHARACTERS]!r} ({self._origin_of(key)})" for key in heapq.nsmallest(_NAMED, keys)
+        )
+        return ", ".join(named) + (f" and {len(keys) - _NAMED} more" if len(keys) > _NAMED else "")
+
+    def _origin_of(self, key: bytes) -> str:
+        """Returns who has written the key's value, and when."""
+        entry = self._store.get(key)
+        if entry is None:
+            return "no value"
+        if is_seed(entry):
+            return "another initial value"
+        pod = self._pod_of(entry.origin)
+        writer = ascii(pod) if pod else f"the node {entry.origin:016x}"
+        return f"written by {writer} at {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(entry.stamp // MICROS))}"
+
+
+def _version_of(path: str) -> _Version | None:
+    """Returns a value that changes with a file's content; None unless it is a regular file that may be read again."""
+    try:
+        status = os.stat(path)
+    except OSError:
+        return None
+    is_rereadable = stat.S_ISREG(status.st_mode) and status.st_size <= MAX_REREAD_BYTES
+    return (status.st_ino, status.st_mtime_ns, status.st_size) if is_rereadable else None

@@ -1,0 +1,55 @@
+"""The doctor in a real cluster, whose DNS server caches its answers."""
+
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tests.packaging.manifests.documented import BLOCK_SETUP
+from tests.system.kubernetes.application import Application, wait_until
+from tests.system.kubernetes.faults import switch, switch_dns_cache
+from tests.system.kubernetes.installs import Chart
+
+pytestmark = pytest.mark.release
+
+
+@pytest.fixture
+def _dns_cache(cluster_script: str) -> Iterator[None]:
+    switch_dns_cache(cluster_script, "on")
+    yield
+    switch_dns_cache(cluster_script, "off")
+
+
+def doctor(application: Application, pod: str) -> tuple[int, list[str]]:
+    """Returns the exit status, and the lines that are not `ok`."""
+    command = ["kubectl", "-n", application.namespace, "exec", pod, "-c", "gossipcar", "--", "gossipcar", "doctor"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    print(done.stdout)
+    return done.returncode, [line for line in done.stdout.splitlines() if not line.startswith("ok")]
+
+
+@pytest.mark.usefixtures("_dns_cache")
+def test_doctor_finds_nothing_after_rollouts_but_names_a_pod_that_is_cut_off(cluster_script, tmp_path):
+    with Application("doctor") as application:
+        application.shell(BLOCK_SETUP[1])
+        install = Chart(application, "shop", tmp_path)
+        install.apply()
+        install.wait()
+        for _ in range(5):
+            application.run("rollout", "restart", "deployment/live-shop")
+            application.run("rollout", "status", "deployment/live-shop", "--timeout=240s", seconds=250)
+            for pod in install.running_pods():  # the youngest first
+                assert doctor(application, pod["metadata"]["name"]) == (0, ["nothing is wrong"])
+
+        install.wait()
+        youngest, *others = install.running_pods()
+        lost = next(pod for pod in others if pod["spec"]["nodeName"] != youngest["spec"]["nodeName"])
+        name, address = youngest["metadata"]["name"], f"{lost['status']['podIP']}:46747"
+        switch(cluster_script, "off", lost["spec"]["nodeName"])
+        try:
+            status, problems = doctor(application, name)
+            assert (status, any(line.startswith(f"wrong    peer {address}: ") for line in problems)) == (1, True)
+            named = f"{lost['metadata']['name']} at {address}"
+            wait_until(lambda: named in "".join(doctor(application, name)[1]), 30, "the pod's name")
+        finally:
+            switch(cluster_script, "on", lost["spec"]["nodeName"])

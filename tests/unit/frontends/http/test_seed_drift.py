@@ -1,0 +1,97 @@
+"""The warning about keys that differ between the map and SEED_FILE as it is now."""
+
+import json
+import os
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.config.settings import load_settings
+from gossip.frontends.http.seed_drift import SeedDrift
+from tests.unit.frontends.http.api import Api
+
+
+class Mount:
+    """A node's map, and its seed file."""
+
+    def __init__(self, path, in_map, in_file):
+        self.api, self._path = Api(node_id=0xA1), path
+        self.api.store.seed({key.encode(): (value.encode(), b"") for key, value in in_map.items()})
+        settings = load_settings({}, {"SEED_FILE": str(path)})
+        self.drift = SeedDrift(self.api.store, settings, [], {0xA1: "shop-1"}.get)
+        self.change(json.dumps(in_file))
+
+    def change(self, text):
+        """Replaces the file as Kubernetes does, a second later."""
+        with open(f"{self._path}.new", "w") as file:
+            file.write(text)
+        os.replace(f"{self._path}.new", self._path)
+        self.wait(1)
+
+    def wait(self, seconds):
+        self.api.wall.now += seconds * MICROS
+        self.drift.check()
+        self.api.wall.now += 1
+
+
+def test_changed_file_is_named_after_an_import_with_writer_and_time(tmp_path, caplog):
+    mount = Mount(tmp_path / "flags.json", {"beta": "on", "limit": "20"}, {"beta": "on", "limit": 20})
+    mount.api.put("/map/beta", b"on")
+    mount.wait(1)
+    assert (mount.drift.warning, mount.drift.note) == ("", "")
+    mount.change('{"beta": "off", "limit": 30, "new": 1}')
+    assert mount.drift.warning == (
+        "SEED_FILE differs from the map for 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'limit' (another "
+        "initial value), 'new' (no value); the map keeps its values until all pods are lost; to apply the file, run "
+        f"`python gossipcar.py import {tmp_path}/flags.json`, which also replaces what clients have written to its keys"
+    )
+    mount.wait(1)
+    assert [record.problem for record in caplog.records] == [mount.drift.warning]
+    assert mount.api.values() == {b"beta": b"on", b"limit": b"20"}
+    mount.change('{"beta": "on", "limit": 20}')
+    assert mount.drift.warning == ""
+
+
+def test_write_is_a_note_until_a_changed_file_would_have_arrived(tmp_path, caplog):
+    mount = Mount(tmp_path / "flags.json", {"a": "1", "b": "1"}, {"a": 1, "b": 1})
+    mount.api.put("/map/a", b"2")
+    mount.api.delete("/map/b")
+    mount.wait(119)
+    assert "'a' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'b' (no value); " in mount.drift.note
+    assert (mount.drift.warning, caplog.records) == ("", [])
+    mount.wait(2)
+    assert (mount.drift.note, "for 'a' (written by" in mount.drift.warning) == ("", True)
+
+
+def test_writer_whose_pod_is_unknown_is_named_by_its_id(tmp_path):
+    mount, other = Mount(tmp_path / "flags.json", {}, {}), Api(node_id=0xB2)
+    other.put("/map/a", b"2")
+    mount.api.store.merge(other.store.items())
+    mount.change('{"a": 1}')
+    assert "'a' (written by the node 00000000000000b2 at " in mount.drift.warning
+
+
+def test_file_that_has_become_unusable_is_named(tmp_path):
+    mount = Mount(tmp_path / "flags.json", {"a": "1"}, {"a": 1})
+    mount.change("a: 1")
+    assert "cannot be used: it looks like YAML" in mount.drift.warning
+    mount.change('{"a": 1, "expired": {"value": "", "expiry": 1600000000000000}}')
+    assert mount.drift.warning == ""
+
+
+@pytest.mark.parametrize(("name", "argument"), [("my flags.json", "'{}/my flags.json'"), ("-a.json", "{}/-a.json")])
+def test_command_suits_a_shell_and_shows_no_secret(monkeypatch, tmp_path, name, argument):
+    monkeypatch.chdir(tmp_path)
+    warning = Mount(name, {"a\x1b": "old"}, {"a\x1b": "s3cret"}).drift.warning
+    assert f" import {argument.format(os.getcwd())}`" in warning
+    assert ("s3cret" in warning, warning.isprintable()) == (False, True)
+
+
+def test_large_file_is_named_in_part_and_compared_less_often(monkeypatch, tmp_path):
+    monkeypatch.setattr("gossip.frontends.http.seed_drift._KEYS_PER_SECOND", 20)
+    keys = [f"{number:02}" for number in range(25)]
+    mount = Mount(tmp_path / "flags.json", {}, dict.fromkeys(keys, "new"))
+    mount.api.put("/map/00", b"new")
+    for names in ("'19' (no value) and 5 more", "'20' (no value) and 4 more"):
+        mount.wait(1)
+        assert names in mount.drift.warning
