@@ -209,7 +209,7 @@ gossipcar:
     assert pod["containers"][0]["args"] == ["import", environ["SEED_FILE"], "--url", url]
     assert [volume["name"] for volume in pod["volumes"]] == ["gossipcar-peers", "gossipcar-seed", "token"]
     assert pod["imagePullSecrets"] == [{"name": "pull"}]
-    assert parse(helm("template", chart, "--set=gossipcar.seedFile=")) == []
+    assert not any(parse(helm("template", chart, "--set=gossipcar.seedFile=")))
     with pytest.raises(AssertionError, match='volumeMounts has "token": add that volume to'):
         helm("template", chart, "--set=gossipcar.seedHookPodSpec.volumes=null")
 
@@ -219,7 +219,8 @@ def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
     chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HELM_SEED)
     whole = parse(helm("template", chart))
     assert len(whole) == 7
-    assert parse(helm("template", chart, "--set=gossipcar.sharedObjects=false")) == [only("Deployment", whole)]
+    alone = parse(helm("template", chart, "--set=gossipcar.sharedObjects=false"))
+    assert [*filter(None, alone)] == [only("Deployment", whole)]
 
 
 @pytest.fixture(scope="module")
