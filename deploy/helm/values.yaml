@@ -1,6 +1,7 @@
-# Set these values under the key `gossipcar` in your own chart. The sidecar's log and `doctor` name any other.
+# Set these values under the key `gossipcar` in your own chart. The sidecar's log and `doctor` warn about unknown ones.
 
-# A name, or {repository, tag}, which can also have `registry`, `digest` and `pullPolicy`.
+# A name, or {repository, tag}, which can also have `registry`, `digest` and `pullPolicy`. For that form, Helm prints
+# "skipped value ... Not a table", which is about this default, and harmless.
 image: gossipcar:latest
 
 # Name of the headless Service, and so of the map; it may be a template. Changing it loses the map. Empty means
@@ -30,7 +31,7 @@ seedFile: ""
 seedHookPodSpec: {}
 
 # Whether this release has the objects that are named after the map: the Service, the budget, the seed's ConfigMap and
-# hook, the PodMonitor and the alerts. Of several releases that share a map, only one can.
+# hook, the PodMonitor and the alerts. If releases share a map, set this to true in only one.
 sharedObjects: true
 
 # Labels of the PodMonitor and the PrometheusRule. kube-prometheus-stack ignores both unless the label `release` names

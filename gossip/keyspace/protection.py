@@ -3,29 +3,30 @@
 A protected value takes its room until it expires, also after a rollback. And a node can't tell old sessions from an old
 cache, which a misspelt prefix leaves outside the prefixes. So it protects the values only without these obstacles:
 
-- No room: together with the other unevictable values, they would leave less than a quarter of the map. The evicted ones
-  still count, or each old cache would shrink until it fits. A new node learns of them from its peers.
+- No room: together with the other unevictable values, they would leave less than a quarter of the map. Evicted ones
+  still count (`gossip.store.retention.unprotected_load`).
 - A memcached port, at any node: its clients' values must stay evictable, and can look like sessions.
 - A peer's cache: a peer has a further prefix or `allkeys-lru`, so it means some of these values to be evictable.
-- Doubtful prefixes: a peer still lacks the setting, and one of the prefixes has had no key. Or none has, and they look
-  like a mistake. So an undone rollout of a misspelt prefix protects nothing. With right prefixes, protection begins at
-  the first new pod.
+- Doubtful prefixes: some prefix has matched no key, and a peer still lacks the setting. Or no prefix has matched a key,
+  and the prefixes look like a mistake. So an undone rollout of a misspelt prefix protects nothing. With right
+  prefixes, protection begins at the first new pod.
 """
 
 import logging
 import re
 from collections.abc import Callable, Iterable, Mapping
-from typing import NamedTuple
 
 from gossip.config.setting_warnings import find_unlikely_prefixes
 from gossip.config.settings import Settings
 from gossip.config.shared_settings import shared_values_in
 from gossip.keyspace.policy import ALLKEYS_LRU
 from gossip.store.keys.usage import measure_usage
+from gossip.store.retention.unprotected_load import Load
 from gossip.store.store import Store
 
 MAX_PROTECTED_FILL = 3 / 4
 
+_LOAD = re.compile("([0-9]{1,10}):([0-9]{1,15}):([0-9]{1,15})")
 _NAMED_PREFIXES, _MIN_NAMED_SHARE = 5, 0.01
 
 _NO_ROOM = (
@@ -41,13 +42,6 @@ _DOUBTFUL = "no key has had one of the prefixes yet: check their spelling, and f
 _UNKNOWN_PEER = "a peer doesn't answer, or is older than 0.9: finish the rollout, or check the peers"
 
 log = logging.getLogger("gossipcar.policy")
-
-
-class _Load(NamedTuple):
-    """The bytes and the number of some values."""
-
-    size: int
-    values: int
 
 
 def describe_unevictable(sizes: Mapping[str, int], total_bytes: int, fill: float) -> str:
@@ -76,8 +70,6 @@ class Protection:
         self._obstacle = ""
         self._described_fill = 0.0
         """The unevictable fill when the log last named the unevictable prefixes."""
-        self._evicted_before: _Load | None = None
-        """The unprotected values that were evicted before this node started; None until a peer has told its load."""
         self._serves_only_memcached = settings.memcached_port is not None and settings.redis_port is None
 
     @property
@@ -87,26 +79,22 @@ class Protection:
 
     def has_room(self) -> bool:
         """Returns whether a quarter of the map would be left for the cache and for new sessions."""
-        return self._store.capacity.unevictable_fill(*self._load()) <= MAX_PROTECTED_FILL
+        with self._store.lock:
+            load = self._store.census.unprotected_load.total()
+        return self._store.capacity.unevictable_fill(*load) <= MAX_PROTECTED_FILL
 
-    def _load(self) -> _Load:
-        census, before = self._store.census, self._evicted_before or _Load(0, 0)
-        return _Load(
-            census.unprotected_size + census.evicted_unprotected_size + before.size,
-            census.unprotected_count + census.evicted_unprotected + before.values,
-        )
+    def loads_for_peers(self) -> str:
+        """Returns the statistic `unprotectedLoad`: `CHECKSUM:BYTES:NUMBER` for each prefix with evicted values."""
+        with self._store.lock:
+            loads = self._store.census.unprotected_load.with_evictions()
+        return ",".join(f"{name}:{size}:{values}" for name, (size, values) in loads.items())
 
-    @property
-    def load(self) -> str:
-        """`BYTES,NUMBER` of the unprotected values with the evicted ones, for peers; empty if none waits."""
-        return ",".join(map(str, self._load())) if self.is_needed else ""
-
-    def _adopt_load(self, peers: Iterable[Mapping[str, str]]) -> None:
-        """Takes the largest load of the peers for this node's own, once. Eviction changes neither."""
-        found = (re.fullmatch("([0-9]{1,15}),([0-9]{1,15})", stats.get("unprotectedLoad", "")) for stats in peers)
-        if self._evicted_before is None and (loads := [_Load(int(each[1]), int(each[2])) for each in found if each]):
-            theirs, own = max(loads), self._load()
-            self._evicted_before = _Load(max(0, theirs.size - own.size), max(0, theirs.values - own.values))
+    def _adopt_loads(self, peers: Iterable[Mapping[str, str]]) -> None:
+        found = (item for stats in peers for item in _LOAD.findall(stats.get("unprotectedLoad", "")))
+        # The largest load of a prefix comes last, and so wins.
+        loads = dict(sorted((int(name), Load(int(size), int(values))) for name, size, values in found))
+        with self._store.lock:
+            self._store.census.unprotected_load.adopt(loads)
 
     def check(self) -> bool:
         """Looks for an obstacle, and logs a new one. Returns whether there is none. Blocks."""
@@ -151,7 +139,7 @@ class Protection:
         if unseen == self._store.cache_prefixes and any(find_unlikely_prefixes(self._settings)):
             return _DOUBTFUL
         peers = [*self._ask_peers()]
-        self._adopt_load(peers)
+        self._adopt_loads(peers)
         if not self.has_room():
             return _NO_ROOM
         for theirs in map(shared_values_in, peers):

@@ -4,7 +4,7 @@
   latest one with their `count`, and the times of the `first` and the `last`.
 - A *state line* has the field `SUBJECT`, such as a peer. A warning says that the subject has a problem, and any other
   line that it has none. A change of state is written at once, and drops the held repeats of the old state. So the last
-  line about a subject is true.
+  line about a subject shows its state, for up to `_MAX_SUBJECTS` subjects.
 - A subject is *flapping* after `MAX_CHANGES` changes between two summaries. One line says so, and the next summary has
   its state.
 """

@@ -4,6 +4,9 @@
 {{- if kindIs "map" $image -}}
   {{- with $image.registry }}{{ . }}/{{ end -}}
   {{- $image.repository | default "gossipcar" -}}
+  {{- if and (kindIs "float64" $image.tag) (contains "." (toJson $image.tag)) -}}
+    {{- fail (printf "gossipcar.image.tag is the number %v, which may have lost a zero: put it in quotes" $image.tag) -}}
+  {{- end -}}
   {{- /* Helm reads numbers as floats, and without toJson it prints 20270101 as 2.0270101e+07. */ -}}
   {{- with $image.tag }}:{{ kindIs "string" . | ternary . (toJson .) }}{{ end -}}
   {{- with $image.digest }}@{{ . }}{{ end -}}
@@ -29,7 +32,7 @@ same list. They don't fail the render, because a chart that has one may be runni
 -}}
 {{- /* Helm adds `global`. `enabled` is the usual condition, also in a parent chart, whose conditions are hidden here. */ -}}
 {{- $known = concat $known (list "global" "enabled") -}}
-{{- range $dependency := .Chart.Dependencies -}}
+{{- range $dependency := (.Chart | default dict).Dependencies -}}
   {{- range $condition := splitList "," $dependency.Condition -}}
     {{- $path := trim $condition | splitList "." -}}
     {{- if and (eq (first $path) "gossipcar") (rest $path) }}{{ $known = append $known (index $path 1) }}{{ end -}}

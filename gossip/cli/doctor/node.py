@@ -38,6 +38,11 @@ class ExaminedNode:
         return int(self.stats["upTimeSecs"]) < DNS_LAG_SECONDS
 
     @property
+    def is_starting(self) -> bool:
+        """Whether the node is not ready yet, but its start is an ordinary one."""
+        return bool(self.stats.get("notReadyBecause")) and self.stats.get("stalled") == "no"
+
+    @property
     def peer_count(self) -> int | None:
         """The number of the node's running peers; None unless it is ready."""
         return None if self.stats.get("notReadyBecause") else sum(not peer["leaving"] for peer in self._peers["peers"])
@@ -58,24 +63,27 @@ class ExaminedNode:
 
     def failing_peers(self, checked: Collection[Address]) -> Iterator[Finding]:
         """Yields an error for each failing peer, except for those that the doctor has `checked` itself."""
-        # A node before 0.12.0 also lists the peers that have stopped in order.
+        # A node before 0.12.0 also lists the peers that have left.
         for address in self._peers["noAnswer"] if "left" in self._peers else ():
             if address not in map(str, checked):
                 advice = "for the cause, read its log, or run the doctor with its settings"
                 yield wrong(f"peer {address}", f"{HERE} gets no valid answer there: {advice}")
 
     def excuse_silence(self, address: Address, is_from_service: bool) -> str:
-        """Returns why it is no fault that nothing answers the doctor at an address; empty if it is one.
+        """Returns why it is expected that nothing answers the doctor at an address; empty if that is a fault.
 
         If the address `is_from_service`, the node may not know it, because its DNS answer is older or newer.
         """
         report, name = self._fetch_peers(), str(address)
-        if "left" not in report or name in report["noAnswer"]:
+        if "left" not in report:
             return ""
-        peer = next((peer for peer in report["peers"] if peer["address"] == name), None)
-        if name in report["left"] or (peer and peer["leaving"]):
+        peers = {peer["address"]: peer for peer in report["peers"]}
+        if name in report["left"] or (name in peers and peers[name]["leaving"]):
             return "its node has announced its stop"
-        if peer or self.stats["incompleteBecause"] or not (is_from_service or name in report["notHeard"]):
+        is_unknown = is_from_service and name not in peers and name not in report["notHeard"]
+        # If none of PEERS answers, a wrong list is likelier than a slow start.
+        may_be_starting = name in report["neverHeard"] and (is_from_service or bool(peers))
+        if self.stats["incompleteBecause"] or not (is_unknown or may_be_starting):
             return ""
         return (
             "no node has answered there yet: its pod is starting, or has gone and DNS still lists it; that is a fault "

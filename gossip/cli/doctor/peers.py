@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 
 _SHOWN_ADDRESSES = 5
 _DNS_FAILED = "check that the DNS servers run, and that network policies allow port 53"
+_DNS_LAGS = "DNS may list a new pod up to a minute late"
 _LOST_MACHINE = "a lost machine's pod counts for majorities until you run `kubectl delete pod POD --force`"
 
 _TIMEOUT_SECONDS = 2.0
@@ -81,15 +82,17 @@ class NameLookup:
         """The distinct peer addresses: the IP addresses in PEERS, and the addresses that `check` has resolved."""
         return list(dict.fromkeys(self._found))
 
-    def check(self, is_new_pod: bool = False) -> Iterator[Finding]:
+    def check(self, node: ExaminedNode | None = None) -> Iterator[Finding]:
         """Resolves each host name in PEERS and SERVICE_DNS_NAME, and yields the doctor's diagnoses of the lookups.
 
-        `is_new_pod` says that DNS need not list this pod yet.
+        `node` is the node that runs here. If it has just started, DNS need not list it yet.
         """
         for host in dict.fromkeys(peer.host for peer in self._named):
             yield self._check_host(host)
         if self._settings.service_dns_name:
-            yield from self._check_service(self._settings.service_dns_name, is_new_pod)
+            yield from self._check_service(self._settings.service_dns_name, node)
+        elif not self._settings.peers and node and node.stats["peers"] != "0":
+            yield ok("names", "not checked, because the doctor was not given the node's PEERS or SERVICE_DNS_NAME")
         elif not self._settings.peers:
             yield warning(
                 "names", "the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
@@ -108,7 +111,7 @@ class NameLookup:
         hosts = list(dict.fromkeys(address.host for address in discovery.addresses))
         return ok(subject, f"{_abbreviate_hosts(hosts)}, {duration}")
 
-    def _check_service(self, name: str, is_new_pod: bool) -> Iterator[Finding]:
+    def _check_service(self, name: str, node: ExaminedNode | None) -> Iterator[Finding]:
         subject = f"name {name}"
         try:
             resolver = self._resolver()
@@ -122,13 +125,16 @@ class NameLookup:
         start = time.monotonic()
         discovery.refresh()
         self._found += discovery.addresses
+        if node and node.is_new and node.is_starting and not (discovery.addresses or discovery.failure):
+            yield ok(subject, f"has no addresses yet: {_DNS_LAGS}")
+            return
         yield _check_records(name, discovery, _duration_since(start))
         own = self._settings.my_pod_ip
         if not (own and discovery.addresses) or any(is_own_host(address.host, own) for address in discovery.addresses):
             return
         missing = f"this node's address, {own} (MY_POD_IP), is not among them"
-        if is_new_pod:
-            yield ok(subject, f"{missing} yet: DNS may list a new pod up to a minute late")
+        if node and node.is_new:
+            yield ok(subject, f"{missing} yet: {_DNS_LAGS}")
         else:
             yield warning(
                 subject,

@@ -15,7 +15,7 @@ _NEARLY_FULL = 0.9
 _SQUEEZING = 0.25
 """Fraction of the store's capacity from which values that can't be evicted squeeze the others out, as in the alert
 GossipcarSessionsAtRisk."""
-_SILENT_PEERS = "docs/runbook.md#gossipcarpeerportclosed"
+_SILENT_PEERS = "docs/runbook.md#is-a-peer-failing"
 _NAMED_PEERS = 5
 """The most peers that one line of the doctor's report names."""
 
@@ -58,7 +58,7 @@ def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
     is no problem.
     """
     if reason := stats.get("notReadyBecause"):
-        finding = wrong if "BOOTSTRAP_POLICY" in reason else ok if stats.get("stalled") == "no" else warning
+        finding = ok if stats.get("stalled") == "no" else wrong if "BOOTSTRAP_POLICY" in reason else warning
         yield finding("readiness", f"the node here is not ready: {reason}")
     if reason := stats.get("incompleteBecause"):
         advice = "see docs/runbook.md#gossipcarstartedwithoutmap"
@@ -120,7 +120,7 @@ def check_faults(stats: Mapping[str, str]) -> Iterator[Finding]:
                 level, "faults", f"the node here has had `{kind}` {count(problem['count'], 'time')} {since}{advice}"
             )
     if (strangers := stats.get("nStrangerReqs", "0")) != "0":
-        # Since 0.12.0, `problems` has those that were no new pods.
+        # Since 0.12.0, `problems` reports the unexpected strangers, so this total is only information.
         yield (ok if "problems" in stats else warning)(
             "strangers",
             f"the node here has refused requests from addresses that discovery didn't list ({strangers}): that is "

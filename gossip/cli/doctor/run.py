@@ -11,7 +11,7 @@ import platform
 import threading
 from argparse import Namespace
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.cli import DONE, NEGATIVE, WrongUsage, write_line
 from gossip.cli.client_commands import NewParser, read_token
@@ -87,7 +87,7 @@ def _choose_checks(args: Namespace) -> Iterator[Finding]:
     if args.url:
         if flag := next((setting.flag for setting in SETTINGS if flags[setting.field] is not None), None):
             raise WrongUsage(f"give either --url, or a node's flags such as {flag}")
-        yield from _check_from_outside(args.url, read_token(args.token_file))
+        yield from _check_from_outside(args.url, read_token(args.token_file), if_refused=wrong)
         return
     try:
         settings = load_settings(flags, os.environ)
@@ -95,16 +95,17 @@ def _choose_checks(args: Namespace) -> Iterator[Finding]:
         yield wrong("settings", str(error))
         return
     if url and not settings.explicit:
-        yield from _check_from_outside(url, read_token(args.token_file))
+        # A refusal is only a warning here, because pipelines with this variable have always got status 0 for it.
+        yield from _check_from_outside(url, read_token(args.token_file), if_refused=warning)
         return
     if args.token_file:
         raise WrongUsage("--token-file needs --url; with a node's settings, give --client-token-file")
     if url:
-        yield ok("GOSSIPCAR_URL", "not used, because a node's settings are given; to examine that node, write --url")
+        yield ok("GOSSIPCAR_URL", "ignored, because a node's settings are given; to use the URL, write --url")
     yield from _check_beside(settings)
 
 
-def _check_from_outside(url: str, token: str | None) -> Iterator[Finding]:
+def _check_from_outside(url: str, token: str | None, if_refused: Callable[[str, str], Finding]) -> Iterator[Finding]:
     try:
         node = ExaminedNode(url, token)
     except ValueError as error:
@@ -112,7 +113,7 @@ def _check_from_outside(url: str, token: str | None) -> Iterator[Finding]:
     except GossipcarError as error:
         if isinstance(error, RequestRefused) and error.status == 401:
             advice = "name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE"
-            yield warning("node", f"nothing was checked, because {error}; {advice}")
+            yield if_refused("node", f"nothing was checked, because {error}; {advice}")
         else:
             yield wrong("node", str(error))
         return
@@ -156,7 +157,7 @@ def _check_beside(settings: Settings) -> Iterator[Finding]:
     if not ports.has_other_settings:  # otherwise, findings about the doctor's settings would contradict the node
         yield from check_scripts(settings)
         names = NameLookup(settings)
-        yield from names.check(is_new_pod=bool(ports.node and ports.node.is_new))
+        yield from names.check(ports.node)
         yield from check_waits(settings, names.addresses)
         others = [address for address in names.addresses if not _is_own(address, settings)]
         yield from peers.check_all(others, ports.node_id, ports.node)

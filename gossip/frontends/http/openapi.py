@@ -402,6 +402,7 @@ def _schemas() -> Spec:
         "notHeard": array(STRING),
         "noAnswer": array(STRING),
         "left": array(STRING),
+        "neverHeard": array(STRING),
         "lastSeen": array(_ref("Peer")),
     }
     totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
@@ -421,7 +422,7 @@ def _schemas() -> Spec:
         "Imported": _object({"imported": COUNT, "expired": COUNT, "skipped": COUNT}, optional=["skipped"]),
         "Flag": _object(flag, optional=flag),
         "Flags": _object({"flags": array(_ref("Flag"))}),
-        "Peers": _object(peers, optional=["left", "lastSeen"]),
+        "Peers": _object(peers, optional=["left", "neverHeard", "lastSeen"]),
         "Peer": _object(peer, optional=("name", "version", "older")),
         "Usage": _object(usage),
         "PrefixUsage": _object({"prefix": STRING, **totals}),

@@ -11,7 +11,8 @@ import os
 import shlex
 import stat
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
 
 from gossip.clock import MICROS, UnixMicros
 from gossip.config.settings import SettingError, Settings
@@ -22,7 +23,7 @@ from gossip.store.entries.revisions import is_seed
 from gossip.store.store import Store
 
 MOUNT_LAG_MICROS = 120 * MICROS
-"""How long a changed ConfigMap may take to reach a pod. A write of that age may be the import of the coming file."""
+"""How long a changed ConfigMap may take to reach a pod. A younger write may be the import of that new file."""
 
 MAX_REREAD_BYTES = 2 * 2**20
 """A larger file is not read again, because parsing it beside a full map could exceed the memory limit of all pods."""
@@ -33,10 +34,17 @@ _KEYS_PER_SECOND = 1_000
 _NAMED, _KEY_CHARACTERS = 20, 100
 """The most keys that a text names, and the most characters of each."""
 
-_Version = tuple[int, int, int]
-"""A file's inode, time of change and size."""
+_Seed = Entry | Item
 
 log = logging.getLogger("gossipcar.node")
+
+
+class _Version(NamedTuple):
+    """The attributes of a file that change with its content."""
+
+    inode: int
+    changed_at: int
+    size: int
 
 
 class SeedDrift:
@@ -48,11 +56,13 @@ class SeedDrift:
         """`seeds` are those that the node has started with. `pod_of` returns a node ID's pod; empty if unknown."""
         self._store = store
         self._settings = settings
-        self._seeds = {key: Item(entry.value or b"", entry.attributes) for key, entry in seeds}
+        self._seeds: Mapping[bytes, _Seed] = dict(seeds)
         self._pod_of = pod_of
         self._version: _Version | None = None
         self._read_at: UnixMicros = store.clock.wall()
-        self._file_error = ""
+        self._file_error = self._file_note = ""
+        self._removed: dict[bytes, _Seed] = {}
+        """The seeds that the file has lost since the node started, while the map still has them."""
         self._drifted: set[bytes] = set()
         self._checks_to_skip = 0
         self.warning = ""
@@ -69,11 +79,12 @@ class SeedDrift:
         self._reread()
         self._checks_to_skip = len(self._seeds) // _KEYS_PER_SECOND
         differing = {key for key, seed in self._seeds.items() if self._differs(key, seed)}
+        self._removed = {key: seed for key, seed in self._removed.items() if self._has(key, seed)}
         recent = set(filter(self._is_recent, differing))
-        drifted = differing - recent
-        self.note = self._describe_recent(recent) if recent else ""
+        drifted = (differing - recent) | self._removed.keys()
+        self.note = self._describe_recent(recent) if recent else self._file_note
         self.warning = self._file_error or (self._describe_drift(drifted) if drifted else "")
-        if drifted - self._drifted:
+        if drifted - self._drifted and not self._file_error:
             log.warning("initial values differ from SEED_FILE", extra={"problem": self.warning})
         self._drifted = drifted
 
@@ -81,17 +92,27 @@ class SeedDrift:
         version = _version_of(self._settings.seed_file)
         if version is None or version == self._version:
             return
-        self._version, self._read_at = version, self._store.clock.wall()
+        is_change, self._version, self._read_at = self._version is not None, version, self._store.clock.wall()
+        self._file_error = self._file_note = ""
+        if version.size > MAX_REREAD_BYTES:
+            if is_change:
+                self._seeds, self._file_note = {}, "SEED_FILE has changed, but is too large to compare it with the map"
+            return
         try:
-            self._seeds, self._file_error = load_seed_file(self._settings)[0], ""
+            seeds = load_seed_file(self._settings)[0]
         except SettingError as error:
-            self._seeds, self._file_error = {}, f"the changed {error}; repair it, because no new node can start"
+            self._file_error = f"the changed {error}; repair it, because no new node can start"
             log.warning("changed files cannot be used", extra={"problem": self._file_error})
+        else:
+            self._removed = {key: item for key, item in {**self._removed, **self._seeds}.items() if key not in seeds}
+            self._seeds = seeds
 
-    def _differs(self, key: bytes, seed: Item) -> bool:
+    def _differs(self, key: bytes, seed: _Seed) -> bool:
+        return not (self._has(key, seed) or 0 < seed.expires_at <= self._store.clock.wall())
+
+    def _has(self, key: bytes, seed: _Seed) -> bool:
         entry = self._store.get(key)
-        has_expired = 0 < seed.expires_at <= self._store.clock.wall()
-        return not has_expired and (entry is None or entry.value != seed.value)
+        return entry is not None and entry.value == seed.value
 
     def _is_recent(self, key: bytes) -> bool:
         entry = self._store.get_stored(key)
@@ -121,18 +142,19 @@ class SeedDrift:
         entry = self._store.get(key)
         if entry is None:
             return "no value"
+        if key in self._removed:
+            return "no longer in the file, so delete it"
         if is_seed(entry):
-            return "another initial value"
+            return "from another version of the file"
         pod = self._pod_of(entry.origin)
         writer = ascii(pod) if pod else f"the node {entry.origin:016x}"
         return f"written by {writer} at {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(entry.stamp // MICROS))}"
 
 
 def _version_of(path: str) -> _Version | None:
-    """Returns a value that changes with a file's content; None unless it is a regular file that may be read again."""
+    """Returns the version of a regular file; None for anything else, such as a pipe, which can be read only once."""
     try:
         status = os.stat(path)
     except OSError:
         return None
-    is_rereadable = stat.S_ISREG(status.st_mode) and status.st_size <= MAX_REREAD_BYTES
-    return (status.st_ino, status.st_mtime_ns, status.st_size) if is_rereadable else None
+    return _Version(status.st_ino, status.st_mtime_ns, status.st_size) if stat.S_ISREG(status.st_mode) else None

@@ -15,6 +15,7 @@ from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
 from gossip.store.entries.writers import must_be_from_memcached
 from gossip.store.retention.capacity import ENTRY_OVERHEAD
 from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.unprotected_load import UnprotectedLoad
 
 MAX_TAG_SHARE = 1 / 4
 """The fraction of the cache's memory up to which tags are spared. Applications seldom prune their tags, and some cache
@@ -39,9 +40,8 @@ class CacheCensus:
         """The prefixes that no cache entry has had."""
         self.evicted_tags = self.evicted_unprotected = 0
         """Numbers of tags and of unprotected values evicted since the start."""
-        self.evicted_unprotected_size = 0
-        self.unprotected_count = self.unprotected_size = 0
-        """Number and bytes of the unprotected values."""
+        self.unprotected_count = 0
+        self.unprotected_load = UnprotectedLoad()
         self._unprotected_keys: set[bytes] = set()
         self._early_evictions = 0
         self._last_early_eviction: tuple[MonotonicMicros, float] | None = None
@@ -61,15 +61,17 @@ class CacheCensus:
                 self._tag_memory += entry_size(key, new) + ENTRY_OVERHEAD
                 self._lru.include_in_passes(key, new_use)  # promotes it long before a peer's watermark can pass it
         elif key[0] != INTERNAL:
-            if old and old_use and is_protectable(old):
-                self.unprotected_count -= 1
-                self.unprotected_size -= entry_size(key, old)
-                self._unprotected_keys.discard(key)
-            if new and new_use and is_protectable(new):
+            is_unprotected = new and new_use and is_protectable(new)
+            if new and is_unprotected:
                 self.unprotected_count += 1
-                self.unprotected_size += entry_size(key, new)
+                self.unprotected_load.add(key, entry_size(key, new))
                 if len(self._unprotected_keys) < MAX_LISTED_KEYS:
                     self._unprotected_keys.add(key)
+            if old and old_use and is_protectable(old):
+                self.unprotected_count -= 1
+                self.unprotected_load.remove(key, entry_size(key, old))
+                if not is_unprotected:
+                    self._unprotected_keys.discard(key)
 
     def unprotected_keys(self) -> list[bytes] | None:
         """Returns the keys of the unprotected values; None if they were too many to remember."""
@@ -89,9 +91,9 @@ class CacheCensus:
                 self._last_early_eviction = self._clock.monotonic(), idle_seconds
         elif self._tag_memory and self._is_tag(key, entry):
             self.evicted_tags += 1
-        elif self.unprotected_count and not key.startswith(self._prefixes) and is_protectable(entry):
+        elif key[0] != INTERNAL and not key.startswith(self._prefixes) and is_protectable(entry):
             self.evicted_unprotected += 1
-            self.evicted_unprotected_size += entry_size(key, entry)
+            self.unprotected_load.keep(key, entry_size(key, entry))
 
     @property
     def early_eviction_warning(self) -> str:

@@ -22,13 +22,16 @@ from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
 from gossip.sync.bootstrap.verdicts import STRICT
-from gossip.sync.peers.discovery import AnyDiscovery
+from gossip.sync.peers.discovery import NO_ADDRESSES, AnyDiscovery
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, SyncResult
 from gossip.threads import Threads
+
+STALLED_SECONDS = 300.0
+"""A bootstrap that takes this long is a problem even if it makes progress, as in the alert GossipcarWaitingForMap."""
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -107,6 +110,15 @@ class Bootstrap:
             if self._renames and self._renames.sees_map():
                 return True
             return self.phase is Phase.COPYING and self._copy.sees_map()
+
+    def is_stalled(self) -> bool:
+        """Returns whether the node is not ready, and that is a problem: it waits without a limit, or for too long."""
+        with self._lock:
+            reason, seconds = self.not_ready_reason, self._now() - self._began
+            if reason is None or (NO_ADDRESSES in reason and seconds < DNS_LAG_SECONDS):
+                return False
+            is_unlimited = reason.endswith(STRICT) and (self.phase is Phase.COPYING or self.is_map_elsewhere())
+            return is_unlimited or seconds >= STALLED_SECONDS
 
     def is_searching(self) -> bool:
         """Returns whether discovery's answers may predate this node, and so lack the nodes that started with it.
@@ -197,6 +209,7 @@ class Bootstrap:
         self._began = self._now()
         self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self._strict), Sources()
         self._logged_reason = self._gave_up_because = None
+        self._logged_stall = False
         self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
         self.reads.set_ready(False)
         self._restraint.begin()
@@ -218,14 +231,14 @@ class Bootstrap:
             log.info("ready")
 
     def _log_wait(self) -> None:
-        reason = self.not_ready_reason
-        if reason and reason != self._logged_reason and self._now() - self._began >= REPORT_SECONDS:
-            is_unlimited = reason.endswith(STRICT) and (self.phase is Phase.COPYING or self.is_map_elsewhere())
-            if is_unlimited:
+        reason, is_stalled = self.not_ready_reason, self.is_stalled()
+        is_news = (reason, is_stalled) != (self._logged_reason, self._logged_stall)
+        if reason and is_news and self._now() - self._began >= REPORT_SECONDS:
+            if is_stalled:
                 log.warning("not ready yet", extra={"because": reason})
             else:
                 log.info("not ready yet", extra={"because": reason})
-            self._logged_reason = reason
+            self._logged_reason, self._logged_stall = reason, is_stalled
 
     # Events
 

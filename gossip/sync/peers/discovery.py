@@ -77,6 +77,9 @@ clusters cache DNS answers for 30 s."""
 
 _NO_SUCH_HOST = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
+NO_ADDRESSES = "has no addresses, not even this node's"
+"""Part of the reason why a node is not ready. At a first install, a DNS cache causes it for a while."""
+
 log = logging.getLogger("gossipcar.peers")
 
 
@@ -420,8 +423,8 @@ class DnsDiscovery(Discovery[str]):
         if (reason := super().blind_reason(any_node_answers)) or self._has_listed:
             return reason
         return (
-            f"{self._name} has no addresses, not even this node's: it must be a headless Service that selects this "
-            "pod, with publishNotReadyAddresses"
+            f"{self._name} {NO_ADDRESSES}: it must be a headless Service that selects this pod, with "
+            "publishNotReadyAddresses"
         )
 
     def _look_up(self, record_type: str) -> list[Address]:

@@ -4,16 +4,15 @@ The log, `/peers`, the metrics, the status page and the doctor all show this ver
 on waits, which follow the states in `gossip.sync.peers.membership`.
 
 DNS lists a pod before its node listens, and for a while after the node has stopped. So not each failed request is a
-*fault*:
+*fault*. The first row that matches applies:
 
 | at the address | a failed request is a fault |
 | --- | --- |
-| something answers, but refuses this node | at once |
-| a node has announced its stop | never |
-| no node was ever heard | after `DNS_LAG_SECONDS` |
+| the node has *left*: it has announced its stop | only if something answers, and refuses this node |
+| no node was ever heard, and the address is unreachable or doesn't admit this node yet | after `DNS_LAG_SECONDS` |
 | otherwise | at once |
 
-A new node can't tell whether the pod at a silent address has stopped in order or was lost. It asks a peer, and takes
+A new node can't tell whether the pod at a silent address has left or was lost. It asks a peer, and takes
 over that peer's verdict.
 """
 
@@ -60,19 +59,19 @@ def _is_vacant(peer: Member) -> bool:
 def is_fault(failure: PeerFault, peer: Member, now: MonotonicSeconds) -> bool:
     """Returns whether a failed request is a fault. `peer` is the membership record from before the failure."""
     if _is_vacant(peer) or peer.state is State.LEFT:
-        return is_refusal(failure)
+        return _is_refusal(failure)
     if peer.fault or peer.was_heard or not isinstance(failure, (PeerUnreachable, NotAdmitted)):
         return True
     return peer.failures > 0 and now - peer.first_failure >= DNS_LAG_SECONDS
 
 
-def is_refusal(failure: PeerFault) -> bool:
+def _is_refusal(failure: PeerFault) -> bool:
     """Returns whether something has answered a request, and has refused it."""
     return bool(failure.refusal) or isinstance(failure, OtherCluster)
 
 
 def is_unexplained(peer: Member) -> bool:
-    """Returns whether an address is silent, and is older than this node, so that only a peer can know why."""
+    """Returns whether an address is silent and was listed before this node, so that only a peer can know why."""
     is_silent = peer.failures > 0 and not (peer.was_heard or peer.refusal)
     return is_silent and not peer.is_younger and health_of(peer) is Health.UNKNOWN
 
@@ -82,12 +81,17 @@ def log_fault(address: Address, kind: str, detail: str) -> None:
     faults_log.warning(kind, extra={**_about(address), "error": detail})
 
 
-def log_change(address: Address, before: Member, after: Member) -> None:
-    """Logs that a peer has stopped, or answers again. A first contact is no recovery."""
+def is_logged_as_down(peer: Member) -> bool:
+    """Returns whether the last log line about a peer says that it is failing or has left."""
+    return bool(peer.fault) or peer.has_left
+
+
+def log_change(address: Address, before: Member, after: Member, was_removed_as_down: bool) -> None:
+    """Logs that a peer has left, or answers again. A first contact is no recovery."""
     old, new = health_of(before), health_of(after)
     if new is Health.LEFT and old is not Health.LEFT:
         faults_log.info("peer has stopped", extra=_about(address))
-    elif new is Health.UP and (before.fault or before.has_left):
+    elif new is Health.UP and (is_logged_as_down(before) or was_removed_as_down):
         faults_log.info("peer answers again", extra=_about(address))
 
 

@@ -134,6 +134,8 @@ class Membership:
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
+        self._logged_as_down: BoundedDict[Address, bool] = BoundedDict(_MAX_REMEMBERED_NODES)
+        """The removed addresses whose last log line says that they are failing or have left."""
         self._former_peer_may_run_until = -math.inf
         """The monotonic time until which a peer that no longer counts may still run: it has vanished, or is leaving."""
         self._is_isolated = False
@@ -338,7 +340,7 @@ class Membership:
         with self._lock:
             if peer and peer.unlisted_since is not None and peer.node_id not in (None, node_id):
                 # Another node has taken over this address, which discovery doesn't list, so the old peer is removed.
-                self._peers.pop(address, None)
+                self._remove(address)
                 self._view.invalidate()
             else:
                 self._update_member(address, lambda peer: peer.answered(node_id, now))
@@ -477,7 +479,7 @@ class Membership:
         for address, peer in [*self._peers.items()]:
             if peer.unlisted_since is not None:
                 if self._should_remove(peer, others_are_listed=bool(listed)):
-                    del self._peers[address]
+                    self._remove(address)
                     if peer.node_id is not None and peer.failed_since_answer and peer.state is not State.LEFT:
                         self._removed[address] = peer
                     if peer.node_id is not None and not peer.is_dead_or_left:
@@ -501,6 +503,10 @@ class Membership:
             valid_until=until,
         )
         return self._view
+
+    def _remove(self, address: Address) -> None:
+        if (peer := self._peers.pop(address, None)) and health.is_logged_as_down(peer):
+            self._logged_as_down[address] = True
 
     def _assume_peer_runs_for(self, seconds: float) -> None:
         with self._lock:
@@ -547,7 +553,8 @@ class Membership:
 
     def _log_transition(self, address: Address, before: Member, after: Member) -> None:
         """Logs a change of a peer's health, and when the last peer has stopped answering."""
-        health.log_change(address, before, after)
+        was_removed_as_down = after.state is State.ALIVE and self._logged_as_down.pop(address, False)
+        health.log_change(address, before, after, was_removed_as_down)
         if after.state is State.ALIVE:
             self._is_isolated = False
         elif not (self._is_isolated or after.is_presumed_alive or self.presumed_alive()):

@@ -23,6 +23,8 @@ class Overview(NamedTuple):
     """The addresses in `not_heard` whose health is FAILING."""
     left: list[Address]
     """The addresses in `not_heard` whose health is LEFT."""
+    never_heard: list[Address]
+    """The addresses in `not_heard` whose health is UNKNOWN, and at which no node was ever heard."""
     last_seen: list[PeerStats]
     """The last stats of the nodes that were at the addresses in `failing` and `left`."""
 
@@ -49,7 +51,7 @@ def overview_of(members: Mapping[Address, Member], table: PeerStatsTable) -> Ove
         if address := addresses.get(stats.node_id, stats.address if stats.address in unidentified else None):
             if is_running[address] or (members[address].is_leaving and stats.sender.leaving):
                 peers.append(stats._replace(address=address))
-        elif stats.address is None and stats.uncalled_since is not None:
+        elif table.is_unknown_caller(stats):
             peers.append(stats)
 
     listed, heard = {peer.address for peer in peers}, {peer.node_id for peer in peers}
@@ -60,10 +62,11 @@ def overview_of(members: Mapping[Address, Member], table: PeerStatsTable) -> Ove
     ]
     failing = [address for address in not_heard if health_of(members[address]) is Health.FAILING]
     left = [address for address in not_heard if health_of(members[address]) is Health.LEFT]
+    never_heard = [address for address in not_heard if is_running[address] and not members[address].was_heard]
     # The most recently heard node comes last, and so wins.
     last_at = {stats.address or addresses.get(stats.node_id): stats for stats in reversed(table.all())}
     last_seen = [last_at[address]._replace(address=address) for address in failing + left if address in last_at]
-    return Overview(peers, not_heard, failing, left, last_seen)
+    return Overview(peers, not_heard, failing, left, never_heard, last_seen)
 
 
 def _is_running(member: Member) -> bool:

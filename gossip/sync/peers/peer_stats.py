@@ -25,6 +25,9 @@ KEEP_INBOUND_ONLY_SECONDS = 60.0
 """How long stats are displayed for a peer that has sent requests, but never answered one. The time is short, because
 the peer's address is unknown, so no failed request can show that it has left."""
 
+KEEP_BRIEF_CALLER_SECONDS = 5.0
+"""How long stats are displayed for an unknown node that has called only briefly, as before a crash."""
+
 MAX_INBOUND_ONLY = 1_000
 """Limit on the peers with stats that have sent requests, but never answered one. Any client of the peer port can pose
 as many such peers, so they have their own limit and evict only each other."""
@@ -165,6 +168,13 @@ class PeerStatsTable:
         """Returns all stats, also those of failing and former peers, the most recently heard peer first."""
         with self._lock:
             return sorted(self._latest.values(), key=lambda stats: stats.last_heard, reverse=True)
+
+    def is_unknown_caller(self, stats: PeerStats) -> bool:
+        """Returns whether a node that is no peer still seems to run: it has just called, or keeps calling."""
+        if stats.address is not None or stats.uncalled_since is None:
+            return False
+        keeps_calling = stats.last_heard - stats.uncalled_since > STRANDED_SECONDS and not stats.sender.leaving
+        return keeps_calling or self._now() - stats.last_heard <= KEEP_BRIEF_CALLER_SECONDS
 
     def stranded(self, peers: Collection[int | Address]) -> list[PeerStats]:
         """Returns the *stranded* nodes: they keep syncing with this node, but get no pushes, because they are none of

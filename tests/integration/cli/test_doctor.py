@@ -121,9 +121,16 @@ def test_killed_peer_is_named_without_the_other_flags_of_the_node() -> None:
         report = bare_doctor(f"--client-port={node.client_port}", f"--peer-port={free_ports(1)[0]}")
     assert report.about("sync") == [
         f"warning sync: the node here gets no valid answer from 1 of 1 peers (second at 127.0.0.1:{peer.peer_port}): "
-        "see docs/runbook.md#gossipcarpeerportclosed"
+        "see docs/runbook.md#is-a-peer-failing"
     ]
     assert report.status == 1
+
+
+def test_list_of_peers_of_which_none_answers_is_wrong_at_once() -> None:
+    peers = peers_flag(free_ports(1))
+    with RunningNode(peers) as node:
+        report = doctor(*flags_of(node), peers)
+    assert (report.status, sum("nothing listens there" in line for line in report.lines)) == (1, 1)
 
 
 def test_nodes_do_not_take_the_doctor_for_a_peer(pair: list[RunningNode]) -> None:
@@ -222,6 +229,7 @@ def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
         assert "this node wants a token" in doctor(*flags_of(node)).about(subject)[0]
         assert len(bare_doctor("--url", node.url, f"--token-file={tmp_path}/tokens").about("sync")) == 1
         assert bare_doctor(GOSSIPCAR_URL=node.url).lines[-1] == "1 warning"
+        assert bare_doctor("--url", node.url).status == 1
 
 
 def test_warnings_come_from_the_running_node_and_name_a_node_that_its_peers_lack() -> None:

@@ -1,6 +1,7 @@
 """What the doctor reports about name lookup, with a real DNS server."""
 
 import re
+from types import SimpleNamespace
 
 import dns.name
 import dns.rcode
@@ -93,7 +94,10 @@ def test_service_may_list_a_dual_stack_pod_in_its_other_family(server: Dnsmasq, 
 def test_service_may_list_a_new_pod_late(server: Dnsmasq) -> None:
     server.run(hosts=["10.0.0.1 gossip.test"])
     given = settings.load_settings({}, {"SERVICE_DNS_NAME": "gossip.test", "MY_POD_IP": "10.0.0.9"})
-    assert [each.level for each in NameLookup(given, lambda: server.resolver).check(is_new_pod=True)] == ["ok"] * 3
+    node = SimpleNamespace(is_new=True, is_starting=True)
+    assert [each.level for each in NameLookup(given, lambda: server.resolver).check(node)] == ["ok"] * 3
+    server.hosts()
+    assert [each.level for each in NameLookup(given, lambda: server.resolver).check(node)] == ["ok"] * 2
 
 
 def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:

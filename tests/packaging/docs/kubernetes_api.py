@@ -99,7 +99,7 @@ class KubernetesApi:
                 self.end_headers()
                 self.wfile.write(found)
 
-            do_DELETE = do_PATCH = do_GET  # noqa: N815
+            do_DELETE = do_PATCH = do_POST = do_GET  # noqa: N815
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 
@@ -130,6 +130,9 @@ class KubernetesApi:
             return _NOT_FOUND
         version, kind = KINDS[resource]
         name, _, part = path.partition("/")
+        if method == "POST":
+            created = json.loads(body)
+            return self.objects.setdefault((kind, created["metadata"]["name"]), created)
         if not name:
             return {"kind": f"{kind}List", "apiVersion": version, "items": self._select(kind, parse_qs(url.query))}
         if (kind, name) not in self.objects:

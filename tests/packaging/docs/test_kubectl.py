@@ -285,6 +285,9 @@ def test_security(cluster: Cluster) -> None:
     render_example(cluster.folder, with_components("sidecar", "secret"))
     shown = examples_of("operate/security#lock-it-down", "operate/security#tls-between-pods")
     commands = [example for example in shown if not example.runs_nodes]
+    secret = cluster.api.objects["Secret", "gossipcar-peers"]
+    cluster.run(commands[0])
+    assert cluster.api.objects.pop(("Secret", "gossipcar-peers")) is secret, "the command keeps an existing secret"
     printed = {example.command: cluster.run(example) for example in commands}
     assert cluster.api.objects["Deployment", "shop"]["spec"]["replicas"] == 3
     assert cluster.api.objects["Secret", "gossipcar-peers-tls"]["data"].keys() == {"tls.crt", "tls.key", "ca.crt"}

@@ -112,6 +112,7 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
     [
         ("mapSize: 2048", "mapSize=2048 is not allowed: give a size from 1M to 1024Gi, such as 128Mi"),
         ("mapSize: 128mb", "mapSize=128mb is not allowed"),
+        ("image: {repository: a, tag: 0.10}", "tag is the number 0.1, which may have lost a zero"),
         ("mapSize: 0", "mapSize=0 is not allowed"),
         ("mapSize: 1Gi, env: {MAX_STORE_BYTES: 64Mi}", "mapSize and gossipcar.env.MAX_STORE_BYTES are both set"),
         ("cachePrefixes: [db1: ]", 'has {"db1":null}, which is no string: put each prefix in quotes'),
@@ -172,6 +173,12 @@ def test_condition_of_the_dependency_is_no_unknown_value(tmp_path):
     text = (tmp_path / "Chart.yaml").read_text().replace('"*"', '"*", condition: "a.b, gossipcar.install"')
     (tmp_path / "Chart.yaml").write_text(text)
     assert "UNKNOWN_CHART_VALUES" not in helm("template", chart)
+
+
+def test_templates_work_in_a_context_without_the_chart(tmp_path):
+    context = '(dict "Values" .Values "Release" .Release "Template" .Template)'
+    chart = write_chart(tmp_path, f'a: {{{{ include "gossipcar.sidecar" {context} | quote }}}}', "gossipcar: {}")
+    assert "name: gossipcar" in helm("template", chart)
 
 
 def test_image_is_a_string_or_has_a_repository_and_a_tag(tmp_path):

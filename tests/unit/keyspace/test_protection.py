@@ -133,6 +133,23 @@ def test_old_cache_is_not_protected_once_eviction_has_shrunk_it():
     assert write(later.first, "session/", 90) == {"+OK"}
 
 
+@pytest.mark.parametrize("end", ["deleted", "evicted"])
+def test_sessions_are_protected_once_the_old_cache_has_gone(end):
+    old = Api(node_id=9)
+    write(old, "old/", 90)
+    write(old, "session/", 9)
+    nodes = Nodes(limits=StoreLimits(store_bytes=100_000), **SETTING).copy(old)
+    write(nodes.first, "other/", 85)
+    nodes.tick(5, converters=slice(1))
+    assert nodes.first.store.get(b"session/0").is_evictable
+    if end == "deleted":
+        nodes.first.delete("/keys?prefix=old/")
+    else:
+        write(nodes.first, "other/more/", 6)
+    nodes.tick(5, converters=slice(1))
+    assert not nodes.first.store.get(b"session/8").is_evictable
+
+
 def test_sessions_beside_a_full_cache_that_keeps_its_prefix_are_protected():
     old = Api(node_id=9)
     write(old, "other/", 70)

@@ -15,10 +15,8 @@ from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.store.layer import StoreLayer
-from gossip.sync.bootstrap.verdicts import STRICT
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.health import Health, health_of
-from gossip.sync.peers.member import DNS_LAG_SECONDS
 
 _MAX_LISTED_PEERS = 20
 """The most addresses in one line of `/stats`."""
@@ -86,17 +84,12 @@ class NodeStatus:
             **self.context.cpu_limit.stats,
             "failingPeers": self._list_peers(Health.FAILING),
             "leftPeers": self._list_peers(Health.LEFT),
-            "unprotectedLoad": self.keyspace.protection.load,
+            "unprotectedLoad": self.keyspace.protection.loads_for_peers(),
         }
 
     def _list_peers(self, health: Health) -> str:
         addresses = [str(address) for address, peer in self.sync.peers.shown().items() if health_of(peer) is health]
         return ",".join(addresses[:_MAX_LISTED_PEERS])
-
-    def is_stalled(self) -> bool:
-        """Returns whether the node is not ready, and waits without a limit or for longer than a healthy start takes."""
-        reason = self.sync.bootstrap.not_ready_reason
-        return reason is not None and (reason.endswith(STRICT) or self.uptime() >= DNS_LAG_SECONDS)
 
     def uptime(self) -> int:
         """Returns the whole seconds since the node started."""

@@ -1,4 +1,4 @@
-"""The problems that a node has counted, each with the time of its latest case, for the status page and the doctor.
+"""The problems that a node has counted, each with its latest time, for the status page and the doctor.
 
 Both warn only about *current* problems, and show the others as past ones.
 """
@@ -11,11 +11,11 @@ from gossip.observability.near_limit import REMEMBER_SECONDS
 from gossip.sync.peers.health import SILENCE_KINDS
 
 CURRENT_SECONDS = 60.0
-"""Seconds after its latest case for which a problem is current. A peer's silence is current until it ends."""
+"""Seconds after its latest occurrence for which a problem is current. A peer's silence is current until it ends."""
 
 
 class Problem(NamedTuple):
-    """All cases of one problem since the node started."""
+    """All occurrences of one problem since the node started."""
 
     subject: str
     """`peers`, `acks`, `failedAtomicCommands`, `atomicFallbacks` or `refusedCommands`."""
@@ -32,7 +32,7 @@ class ProblemHistory:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._last_growth: dict[tuple[str, str], tuple[int, MonotonicSeconds]] = {}
-        """By (subject, kind): the count at the latest sample, and when it was first seen."""
+        """By (subject, kind): the latest sampled count, and when the counter reached it."""
 
     def sample(self) -> None:
         """Notes which counters have grown. One thread calls this each second."""

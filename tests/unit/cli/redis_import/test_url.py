@@ -159,7 +159,7 @@ def test_address_without_a_scheme_keeps_its_password_out_of_the_error(argument):
     ("arguments", "advice"),
     [
         (["--url", "redis://host"], "give the Redis server as the argument: import redis://HOST"),
-        (["redis://host", "--dry-run"], "to import nothing, write --check"),
+        (["redis://host", "--dry-run"], "to import nothing from a Redis server, write --check"),
     ],
 )
 def test_misplaced_url_or_guessed_option_gets_its_remedy(arguments, advice):

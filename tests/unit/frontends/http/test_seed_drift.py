@@ -41,9 +41,10 @@ def test_changed_file_is_named_after_an_import_with_writer_and_time(tmp_path, ca
     assert (mount.drift.warning, mount.drift.note) == ("", "")
     mount.change('{"beta": "off", "limit": 30, "new": 1}')
     assert mount.drift.warning == (
-        "SEED_FILE differs from the map for 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'limit' (another "
-        "initial value), 'new' (no value); the map keeps its values until all pods are lost; to apply the file, run "
-        f"`python gossipcar.py import {tmp_path}/flags.json`, which also replaces what clients have written to its keys"
+        "SEED_FILE differs from the map for 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'limit' (from "
+        "another version of the file), 'new' (no value); the map keeps its values until all pods are lost; to apply "
+        f"the file, run `python gossipcar.py import {tmp_path}/flags.json`, which also replaces what clients have "
+        "written to its keys"
     )
     mount.wait(1)
     assert [record.problem for record in caplog.records] == [mount.drift.warning]
@@ -69,6 +70,23 @@ def test_writer_whose_pod_is_unknown_is_named_by_its_id(tmp_path):
     mount.api.store.merge(other.store.items())
     mount.change('{"a": 1}')
     assert "'a' (written by the node 00000000000000b2 at " in mount.drift.warning
+
+
+def test_key_that_a_rollback_has_removed_from_the_file_is_named_until_it_is_deleted(tmp_path):
+    mount = Mount(tmp_path / "flags.json", {"a": "1", "new": "on"}, {"a": 1, "new": "on"})
+    mount.change('{"a": 1}')
+    assert "for 'new' (no longer in the file, so delete it); " in mount.drift.warning
+    mount.api.delete("/map/new")
+    mount.wait(1)
+    assert mount.drift.warning == ""
+
+
+def test_changed_file_that_is_too_large_is_not_compared(tmp_path):
+    mount = Mount(tmp_path / "flags.json", {"a": "1"}, {"a": 1})
+    mount.change('{"a": 2}' + " " * 2**21)
+    mount.api.put("/map/a", b"2")
+    mount.wait(200)
+    assert (mount.drift.warning, "too large to compare" in mount.drift.note) == ("", True)
 
 
 def test_file_that_has_become_unusable_is_named(tmp_path):

@@ -6,7 +6,8 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
-from gossip.store.keys.usage import KeyTotals, LargeKey, key_prefix, measure_usage
+from gossip.store.keys.prefixes import key_prefix
+from gossip.store.keys.usage import KeyTotals, LargeKey, measure_usage
 from tests.support.fakes import NOON, FakeWallClock, exchange_between, make_store
 
 

@@ -554,6 +554,18 @@ def test_problem_ends_in_the_log_when_the_peer_answers(caplog: pytest.LogCapture
     assert logged(caplog) == ['level=info logger=faults msg="peer answers again" address=10.0.0.2:46747'] * 2
 
 
+def test_problem_ends_in_the_log_also_if_discovery_has_dropped_the_peer_meanwhile(caplog) -> None:
+    caplog.set_level(logging.INFO, "gossipcar.faults")
+    listed = [(A, B)]
+    table = Membership(lambda: listed[0], (), random.Random(1))
+    table.failed(B, State.DEAD, fault="peer not reachable")
+    listed[0] = (A,)
+    assert table.known() == [A]
+    listed[0] = (A, B)
+    table.succeeded(B, 3)
+    assert logged(caplog) == ['level=info logger=faults msg="peer answers again" address=10.0.0.2:46747']
+
+
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.6"])
 def test_writes_wait_for_a_node_that_joins_at_one_of_several_addresses(host: str) -> None:
     """Nodes share a host, or the proxy of a service mesh hides where a message comes from."""
