@@ -47,6 +47,12 @@ class ExaminedNode:
         """The number of the node's running peers; None unless it is ready."""
         return None if self.stats.get("notReadyBecause") else sum(not peer["leaving"] for peer in self._peers["peers"])
 
+    @property
+    def peer_addresses(self) -> list[Address]:
+        """The addresses of the node's running peers. DNS may not list the newest ones yet."""
+        parts = (peer["address"].rpartition(":") for peer in self._peers["peers"] if peer["address"])
+        return [Address(host.strip("[]"), int(port)) for host, _, port in parts]
+
     def check(self) -> Iterator[Finding]:
         """Yields the findings about the node's readiness, map, syncs and limits."""
         yield from check_readiness(self.stats)

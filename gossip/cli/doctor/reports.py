@@ -15,7 +15,6 @@ _NEARLY_FULL = 0.9
 _SQUEEZING = 0.25
 """Fraction of the store's capacity from which values that can't be evicted squeeze the others out, as in the alert
 GossipcarSessionsAtRisk."""
-_SILENT_PEERS = "docs/runbook.md#is-a-peer-failing"
 _NAMED_PEERS = 5
 """The most peers that one line of the doctor's report names."""
 
@@ -170,7 +169,8 @@ def check_agreement(report: dict[str, Any]) -> Finding:
         pods = {peer["address"]: peer.get("name") for peer in report.get("lastSeen", ())}
         names = ", ".join(f"{pods[at]} at {at}" if pods.get(at) else at for at in failing[:_NAMED_PEERS])
         share = f"{len(failing)} of {len(peers) + len(unheard)} peers"
-        return warning(subject, f"{node} gets no valid answer from {share} ({names}): see {_SILENT_PEERS}")
+        advice = "see docs/runbook.md#is-a-peer-failing"
+        return warning(subject, f"{node} gets no valid answer from {share} ({names}): {advice}")
     if not peers and unheard and "left" not in report:
         problem = f"reaches none of the {len(unheard)} peers that it knows"
         return warning(subject, f"{node} {problem}: see the lines about them below")

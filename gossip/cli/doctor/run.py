@@ -159,7 +159,8 @@ def _check_beside(settings: Settings) -> Iterator[Finding]:
         names = NameLookup(settings)
         yield from names.check(ports.node)
         yield from check_waits(settings, names.addresses)
-        others = [address for address in names.addresses if not _is_own(address, settings)]
+        known = ports.node.peer_addresses if ports.node and settings.service_dns_name else []
+        others = [address for address in dict.fromkeys(names.addresses + known) if not _is_own(address, settings)]
         yield from peers.check_all(others, ports.node_id, ports.node)
         if names.addresses and not others:
             yield ok("peers", "no other nodes found yet")

@@ -12,8 +12,8 @@ DNS lists a pod before its node listens, and for a while after the node has stop
 | no node was ever heard, and the address is unreachable or doesn't admit this node yet | after `DNS_LAG_SECONDS` |
 | otherwise | at once |
 
-A new node can't tell whether the pod at a silent address has left or was lost. It asks a peer, and takes
-over that peer's verdict.
+A new node can't tell whether the pod at a silent address has left or was lost. It asks a peer, and takes over that
+peer's verdict.
 """
 
 from enum import Enum

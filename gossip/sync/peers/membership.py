@@ -159,10 +159,15 @@ class Membership:
         return [*self._current_view().peers]
 
     def shown(self) -> dict[Address, Member]:
-        """Returns the records that reports show, by address. They leave out an address that has led to this node
-        itself, also after `SELF_SECONDS`, unless another node has answered there since."""
-        peers = self._current_view().peers
-        return {at: peer for at, peer in peers.items() if at not in self._own_until or peer.has_answered}
+        """Returns the records that reports show, by address.
+
+        They include the failing peers that were removed but still count for majorities, because DNS may not list a
+        lost pod yet. They leave out an address that has led to this node itself, also after `SELF_SECONDS`, unless
+        another node has answered there since.
+        """
+        view = self._current_view()
+        peers = {at: peer for at, peer in view.peers.items() if at not in self._own_until or peer.has_answered}
+        return peers | {address: peer for address, peer in view.removed.items() if peer.fault}
 
     def overview(self) -> Overview:
         """Returns the health and the stats of all peers."""
@@ -349,9 +354,13 @@ class Membership:
         """Records that a request to the address failed. The arguments are those of `Member.failed`."""
         self._update_member(address, lambda peer: peer.failed(state, self._now(), refusal, fault))
 
-    def adopt_verdict(self, address: Address, fault: str) -> None:
-        """Records a peer's verdict on a silent address: the kind of its `fault`, or none if its node has left."""
-        self._update_member(address, lambda peer: peer._replace(fault=fault, has_left=not fault))
+    def adopt_verdict(self, address: Address, fault: str) -> bool:
+        """Records a peer's verdict on a silent address: the kind of its `fault`, or none if its node has left.
+        Returns False, and records nothing, if this node has got evidence of its own meanwhile."""
+        with self._lock:
+            if is_unexplained := health.is_unexplained(self[address]):
+                self._update_member(address, lambda peer: peer._replace(fault=fault, has_left=not fault))
+            return is_unexplained
 
     def leaving(self, address: Address, node_id: int | None) -> None:
         """Records that the node `node_id` at the address is leaving, but still runs."""
@@ -465,6 +474,8 @@ class Membership:
         if has_changed:
             new = Member(is_younger=self._view.includes_self)
             found = {address: self._peers.get(address, new)._replace(unlisted_since=None) for address in listed}
+            for address in (found.keys() & self._removed.keys()) - self._peers.keys():
+                found[address] = new._replace(fault=self._removed[address].fault)  # it is failing until it answers
             others = {address: peer for address, peer in self._peers.items() if address not in found}
             for address, peer in others.items():
                 if peer.unlisted_since is None:

@@ -58,7 +58,7 @@ class MembershipView:
         """The membership record of each peer address, except for the addresses that lead to this node itself."""
         for address in own:
             self.peers.pop(address, None)
-        self._removed = {address: peer for address, peer in removed.items() if address not in peers}
+        self.removed = {address: peer for address, peer in removed.items() if address not in peers}
         self.copying = copying
         self._now = now
 
@@ -144,7 +144,7 @@ class MembershipView:
 
     @cached_property
     def _counting(self) -> dict[Address, Member]:
-        return {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT} | self._removed
+        return {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT} | self.removed
 
     @cached_property
     def alive_node_ids(self) -> frozenset[int | None]:
@@ -167,7 +167,7 @@ class MembershipView:
     @cached_property
     def removed_by_node(self) -> Mapping[int | None, list[Address]]:
         """The addresses of removed peers that still count for majorities, by node ID."""
-        return _group((peer.node_id, address) for address, peer in self._removed.items())
+        return _group((peer.node_id, address) for address, peer in self.removed.items())
 
 
 def _count_nodes(peers: dict[Address, Member]) -> int:

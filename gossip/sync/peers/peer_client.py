@@ -134,11 +134,11 @@ class PeerClient:
         if not silent or not (source := self.peers.pick_alive()):
             return
         stats = self._ask_stats(source, cluster, node_id)
+        left, failing = (stats.get(name, "").split(",") for name in ("leftPeers", "failingPeers"))
         for address in silent:
-            if str(address) in stats.get("leftPeers", "").split(","):
+            if str(address) in left:
                 self.peers.adopt_verdict(address, fault="")
-            elif str(address) in stats.get("failingPeers", "").split(","):
-                self.peers.adopt_verdict(address, PeerUnreachable.kind)
+            elif str(address) in failing and self.peers.adopt_verdict(address, PeerUnreachable.kind):
                 self._report(address, PeerUnreachable.kind, f"{address} answers neither this node nor {source}")
 
     def _ask_stats(self, address: Address, cluster: str, node_id: int) -> dict[str, str]:

@@ -133,6 +133,21 @@ def test_list_of_peers_of_which_none_answers_is_wrong_at_once() -> None:
     assert (report.status, sum("nothing listens there" in line for line in report.lines)) == (1, 1)
 
 
+def test_doctor_names_drifted_flags_and_unevictable_prefixes(tmp_path: Path) -> None:
+    (tmp_path / "flags.json").write_text('{"flags/a": 1}')
+    flags = f"--seed-file={tmp_path}/flags.json", "--cache-prefixes=cache/", "--max-store-bytes=100k"
+    with RunningNode(*flags, "--my-pod-name=shop-1") as node:
+        wait_until(node.is_ready)
+        assert (node.put("flags/a", b"1"), node.put("views/1", bytes(50_000))) == (204, 201)
+        (tmp_path / "new.json").write_text('{"flags/a": 2}')
+        (tmp_path / "new.json").replace(tmp_path / "flags.json")
+        wait_until(lambda: "SEED_FILE" in node.stats()["warnings"])
+        report = bare_doctor("--url", node.url)
+    assert "SEED_FILE differs from the map for 'flags/a' (written by 'shop-1' at 20" in report.about("seeds")[0]
+    assert "are unevictable: 'views/' with 50%; " in report.about("unevictable")[0]
+    assert report.status == 0
+
+
 def test_nodes_do_not_take_the_doctor_for_a_peer(pair: list[RunningNode]) -> None:
     node_ids = {node.stats()["origin"] for node in pair}
     assert doctor(f"--peers=127.0.0.1:{pair[0].peer_port},127.0.0.1:{pair[1].peer_port}").status == 0

@@ -61,6 +61,13 @@ def test_peer_that_sends_messages_but_is_not_reachable_is_a_fault(client) -> Non
     assert client.faults.counts == {"peer not reachable": 1}
 
 
+def test_verdict_of_a_peer_yields_to_an_answer_that_came_meanwhile(client) -> None:
+    client.failed(PEER, PeerDead("no"))
+    client.peers.succeeded(PEER, node_id=2)
+    assert not client.peers.adopt_verdict(PEER, "peer not reachable")
+    assert client.peers.overview().failing == []
+
+
 def test_peer_that_has_left_is_never_a_fault(client, clock) -> None:
     client.peers.succeeded(PEER, node_id=2)
     client.peers.failed(PEER, State.LEFT)

@@ -566,6 +566,19 @@ def test_problem_ends_in_the_log_also_if_discovery_has_dropped_the_peer_meanwhil
     assert logged(caplog) == ['level=info logger=faults msg="peer answers again" address=10.0.0.2:46747']
 
 
+def test_peer_that_is_lost_before_dns_lists_it_is_failing_before_and_after() -> None:
+    listed = [(A,)]
+    table = Membership(lambda: listed[0], (), random.Random(1), port=B.port)
+    table.heard(sender(2, joining=True), B.host)
+    table.succeeded(B, 2)
+    table.failed(B, State.DEAD, fault="peer not reachable")
+    assert (table.known(), table.overview().failing) == ([A], [B])
+    listed[0] = (A, B)
+    assert (table.known(), table.overview().failing) == ([A, B], [B])
+    table.succeeded(B, 3)
+    assert table.overview().failing == []
+
+
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.6"])
 def test_writes_wait_for_a_node_that_joins_at_one_of_several_addresses(host: str) -> None:
     """Nodes share a host, or the proxy of a service mesh hides where a message comes from."""
