@@ -12,7 +12,7 @@ from gossip.cli.doctor.causes import HERE, check_cpu
 from gossip.cli.doctor.reports import check_agreement, check_readiness, check_releases, check_store
 from gossip.cli.doctor.usage import check_growth
 from gossip.client import Client, GossipcarError, NotReachable
-from gossip.parsing.address import Address
+from gossip.parsing.address import Address, parse_address
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 
 _TIMEOUT_SECONDS = 2.0
@@ -50,8 +50,7 @@ class ExaminedNode:
     @property
     def peer_addresses(self) -> list[Address]:
         """The addresses of the node's running peers. DNS may not list the newest ones yet."""
-        parts = (peer["address"].rpartition(":") for peer in self._peers["peers"] if peer["address"])
-        return [Address(host.strip("[]"), int(port)) for host, _, port in parts]
+        return [parse_address(peer["address"], default_port=0) for peer in self._peers["peers"] if peer["address"]]
 
     def check(self) -> Iterator[Finding]:
         """Yields the findings about the node's readiness, map, syncs and limits."""

@@ -45,6 +45,8 @@ def test_doctor_finds_nothing_after_rollouts_but_names_a_pod_that_is_cut_off(clu
         youngest, *others = install.running_pods()
         lost = next(pod for pod in others if pod["spec"]["nodeName"] != youngest["spec"]["nodeName"])
         name, address = youngest["metadata"]["name"], f"{lost['status']['podIP']}:46747"
+        peers = "exec", name, "-c", "gossipcar", "--", "gossipcar", "peers"
+        wait_until(lambda: lost["metadata"]["name"] in application.run(*peers), 30, "a sync, which has the pod's name")
         switch(cluster_script, "off", lost["spec"]["nodeName"])
         try:
             status, problems = doctor(application, name)
