@@ -1,18 +1,23 @@
 """Replaces the node's sources by compiled modules, for the Dockerfile: python compile_node.py /app/gossip
 
 To keep the image small, the modules lack what the node never reads: docstrings, the annotations of functions and
-global variables, and asserts, which only narrow types. Tracebacks keep their files and line numbers.
+global variables, and asserts, which only narrow types. Tracebacks keep their files and line numbers. The status page's
+scripts lose their comments.
 The Python client is left alone, because applications import it. So is `leash.py`, which is started by its path.
 """
 
 import ast
 import marshal
+import re
 import sys
 from importlib.util import MAGIC_NUMBER
 from pathlib import Path
 
 _HEADER = MAGIC_NUMBER + bytes(12)
 """The zeros stand for flags, and for the source's time and size, which Python ignores without a source (PEP 552)."""
+
+_COMMENT_LINES = re.compile(rb"^ *(//[^\n]*|/\*\*.*?\*/)\n", re.MULTILINE | re.DOTALL)
+"""Matches a comment of JavaScript that has whole lines to itself."""
 
 
 def remove_annotations(module: ast.Module) -> None:
@@ -28,6 +33,8 @@ def remove_annotations(module: ast.Module) -> None:
 
 
 def main(package: Path) -> None:
+    for script in (package / "page").glob("*.js"):
+        script.write_bytes(_COMMENT_LINES.sub(b"", script.read_bytes()))
     for source in sorted(package.rglob("*.py")):
         if not (source.is_relative_to(package / "client") or source == package / "cli" / "leash.py"):
             module = ast.parse(source.read_bytes(), source)

@@ -24,7 +24,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple
 
-from gossip.clock import MICROS, HybridClock, MonotonicMicros
+from gossip.clock import MICROS, HybridClock, MonotonicMicros, UnixMicros
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.entry import Entry, entry_size
@@ -79,6 +79,7 @@ class Batch(NamedTuple):
     """Whether the publisher's previous batch may still be in flight, so that a receiver should wait for it."""
     encoded: bytes
     """The batch as the store holds it: the batch header, followed by the encoded publications."""
+    stamp: UnixMicros
 
     def publications(self) -> list[Publication]:
         """Decodes the batch's publications, in order. Stops at the first publication that is cut off."""
@@ -276,7 +277,7 @@ class Batches:
                 self.arrived.append(Notice(publisher, new.value))
             elif len(new.value) > _BATCH_HEAD.size:
                 number, has_recent_predecessor = _BATCH_HEAD.unpack_from(new.value)
-                self.arrived.append(Batch(publisher, number, has_recent_predecessor, new.value))
+                self.arrived.append(Batch(publisher, number, has_recent_predecessor, new.value, new.stamp))
         new_size, new_count = self._quota_exempt
         return new_size - size, new_count - count
 

@@ -91,12 +91,15 @@ class TooManyChannels(Exception):
 class Broker:
     """Keeps the subscriptions of this node's clients, and delivers local and remote publications. Thread-safe."""
 
-    def __init__(self, store: Store, is_alone: Callable[[], bool]) -> None:
-        """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer."""
+    def __init__(self, store: Store, is_alone: Callable[[], bool], is_ready: Callable[[], bool] = lambda: True) -> None:
+        """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer.
+        `is_ready` returns whether the node has finished its bootstrap."""
         self.bridge = Bridge(store, self._on_arrival)
         """Carries batches and notices to and from peers, as entries in the store."""
         self._is_alone = is_alone
+        self._is_ready = is_ready
         self._clock = store.clock
+        self._started_at = store.clock.wall()
         self._lock = threading.RLock()
         self._waiting_publishers: deque[threading.Condition] = deque()
         """FIFO queue with one condition variable for each publisher that waits for room in the pub/sub buffer."""
@@ -383,7 +386,9 @@ class Broker:
                 if buffer is None:
                     self._drop_idle_buffers(now)
                     buffer = self._reorder_buffers[arrival.publisher] = ReorderBuffer()
-                buffer.add(arrival, now)
+                # The copy of the map has old batches, which a client may have got before this node restarted.
+                is_replay = arrival.stamp < self._started_at and not self._is_ready()
+                buffer.add(arrival._replace(encoded=b"") if is_replay else arrival, now)
                 self._pending_buffers[buffer] = None
             if self._pending_buffers:
                 self._deliver_pending(now)

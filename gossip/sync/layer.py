@@ -58,7 +58,9 @@ class SyncLayer:
 
         self.metadata = Metadata(store, bootstrap, settings)
         self.protocol = protocol = PeerProtocol(store, self.metadata, rng, network.message_budget)
-        self.broker = Broker(store, is_alone=lambda: bootstrap.reads.is_open and not peers.known())
+        self.broker = Broker(
+            store, is_alone=lambda: bootstrap.reads.is_open and not peers.known(), is_ready=lambda: bootstrap.is_ready
+        )
         self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
 
         self.initiator = initiator = Initiator(store, protocol, client, bootstrap)

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import IO
 
 from gossip.client import Client, GossipcarError
 from gossip.client.ports import free_ports
@@ -38,6 +39,14 @@ _WITHOUT_CREDENTIALS = [
 loopback only, and the demo has no credentials."""
 
 _PROGRAM = Path(__file__).parents[1] / "leash.py"
+
+
+def _anonymous_file() -> IO[bytes]:
+    """Returns an empty file without a name, also in a read-only container, where only shared memory is writable."""
+    try:
+        return tempfile.TemporaryFile(buffering=0)
+    except FileNotFoundError:
+        return tempfile.TemporaryFile(buffering=0, dir="/dev/shm")
 
 
 class DemoNode:
@@ -70,7 +79,7 @@ class DemoNode:
             f"--my-pod-name=node-{number}",
             *_WITHOUT_CREDENTIALS,
         ]
-        self._log = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
+        self._log = _anonymous_file()
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:

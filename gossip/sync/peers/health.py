@@ -78,7 +78,7 @@ def is_unexplained(peer: Member) -> bool:
 
 def log_fault(address: Address, kind: str, detail: str) -> None:
     """Logs a fault of the peer at an address."""
-    faults_log.warning(kind, extra={**_about(address), "error": detail})
+    faults_log.warning(kind, extra={"error": detail, **_about(address)})
 
 
 def is_logged_as_down(peer: Member) -> bool:

@@ -114,8 +114,8 @@ def test_repeated_fault_is_one_line_and_a_summary_at_the_end() -> None:
     start = f'level=warning logger=faults msg="peer not reachable" error="127.0.0.1:{peer.peer_port} is not reachable: '
     assert first.startswith(start)
     assert "count=" not in first
-    assert re.fullmatch(rf'{re.escape(start)}[^"]*refused[^"]*" count=\d+', summary)
-    assert int(summary.rpartition("=")[2]) >= 19
+    end = rf'[^"]*refused[^"]*" address=127.0.0.1:{peer.peer_port} count=(\d+) first=\S+Z last=\S+Z'
+    assert int(re.fullmatch(re.escape(start) + end, summary)[1]) >= 19
 
 
 class PipedNode:

@@ -215,7 +215,7 @@ def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: Exi
         assert len(report["peers"]) == len(pods.running) - 1
 
     def check_log() -> None:
-        words = re.findall(rf'msg="([^"]*)" address={pods.address(1)}', node.log)
+        words = re.findall(rf'msg="([^"]*)".* address={pods.address(1)}', node.log)
         if truth.last_word or not OVERLOAD.search(node.log):
             assert words[-1:] == [truth.last_word] * bool(truth.last_word)
         allowed = {NOT_REACHABLE, "exchange failed"} if failing or situation == "back" else set()

@@ -15,7 +15,8 @@ class Node:
 
     def __init__(self, node_id: int, wall: FakeWallClock, limits: StoreLimits | None = None) -> None:
         self.store = make_store(node_id, limits, wall)
-        self.broker = Broker(self.store, is_alone=lambda: False)
+        self.is_ready = True
+        self.broker = Broker(self.store, is_alone=lambda: False, is_ready=lambda: self.is_ready)
         self.received: list[bytes] = []
 
     def receive(self, messages: tuple[Publication, ...], pattern: bytes | None) -> None:

@@ -11,7 +11,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreDraining
 from gossip.store.table import StoreLimits
 from tests.support.fakes import exchange_between, make_store, write_publications
-from tests.unit.pubsub.nodes import SMALL, make_nodes
+from tests.unit.pubsub.nodes import SMALL, Node, make_nodes
 
 
 def test_message_reaches_the_subscribers_at_all_nodes() -> None:
@@ -168,6 +168,19 @@ def test_busy_nodes_share_the_capacity() -> None:
     assert there.broker.try_publish(b"news", b"v" * 2000) is None
 
 
+def test_copy_of_the_map_replays_no_message_from_before_the_start() -> None:
+    wall, here, _ = make_nodes()
+    here.publish(b"before")
+    wall.now += 1000
+    restarted = Node(3, wall)
+    restarted.is_ready = False
+    restarted.broker.subscribe(b"news", restarted.receive)
+    wall.now += 1000
+    here.publish(b"during the copy")
+    exchange_between(here.store, restarted.store)
+    assert restarted.received == [b"during the copy"]
+
+
 def test_peers_can_not_fill_the_memory_with_messages() -> None:
     store = make_store(1, SMALL)
     broker = Broker(store, is_alone=lambda: False)
@@ -226,7 +239,7 @@ def test_malformed_batches_are_ignored() -> None:
         there.store.merge([(key, Entry(there.store.clock.wall() + number, 1, value))])
     there.store.merge([(b"\0~", Entry(there.store.clock.wall(), 1, b"v")), (b"\0~1:1", Entry(1, 1, b"v"))])
     assert there.received == [b""]
-    assert Batch(b"", 1, False, b"\0" * 9 + b"\0\1\0\0\0\1ab" + b"\0\1\0\0\0\2ab").publications() == [
+    assert Batch(b"", 1, False, b"\0" * 9 + b"\0\1\0\0\0\1ab" + b"\0\1\0\0\0\2ab", stamp=1).publications() == [
         Publication(b"a", b"b")
     ]
 
