@@ -16,7 +16,7 @@ from pathlib import Path
 _HEADER = MAGIC_NUMBER + bytes(12)
 """The zeros stand for flags, and for the source's time and size, which Python ignores without a source (PEP 552)."""
 
-_COMMENT_LINES = re.compile(rb"^ *(//[^\n]*|/\*\*.*?\*/)\n", re.MULTILINE | re.DOTALL)
+_COMMENT_LINES = re.compile(rb"^ *(//[^\n]*|/\*\*((?!\*/).)*\*/)\n", re.MULTILINE | re.DOTALL)
 """Matches a comment of JavaScript that has whole lines to itself."""
 
 

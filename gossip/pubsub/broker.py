@@ -91,7 +91,7 @@ class TooManyChannels(Exception):
 class Broker:
     """Keeps the subscriptions of this node's clients, and delivers local and remote publications. Thread-safe."""
 
-    def __init__(self, store: Store, is_alone: Callable[[], bool], is_ready: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, store: Store, is_alone: Callable[[], bool], is_ready: Callable[[], bool]) -> None:
         """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer.
         `is_ready` returns whether the node has finished its bootstrap."""
         self.bridge = Bridge(store, self._on_arrival)
@@ -386,7 +386,8 @@ class Broker:
                 if buffer is None:
                     self._drop_idle_buffers(now)
                     buffer = self._reorder_buffers[arrival.publisher] = ReorderBuffer()
-                # The copy of the map has old batches, which a client may have got before this node restarted.
+                # The copy of the map has old batches, which a client may have got before this node restarted. They are
+                # emptied instead of skipped, or the reorder buffer would wait for them.
                 is_replay = arrival.stamp < self._started_at and not self._is_ready()
                 buffer.add(arrival._replace(encoded=b"") if is_replay else arrival, now)
                 self._pending_buffers[buffer] = None

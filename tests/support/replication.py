@@ -26,7 +26,7 @@ class Cluster:
     def __init__(self, peers=5, fanout=8, budget=MESSAGE_BUDGET):
         self.wall, self.clock = FakeWallClock(), FakeMonotonicClock()
         self.store = make_store(1000, wall=self.wall)
-        self.broker = Broker(self.store, is_alone=lambda: False)
+        self.broker = Broker(self.store, is_alone=lambda: False, is_ready=lambda: True)
         self.stores = {
             Address(f"10.0.0.{number}", 1): make_store(number, wall=self.wall) for number in range(1, peers + 1)
         }

@@ -54,7 +54,7 @@ class Writer:
         client = PeerClient(self.peers, transport, self.faults, self.metrics)
         self.steps = []
         """Functions to call on the replicator thread."""
-        bridge = Broker(self.store, is_alone=lambda: False).bridge
+        bridge = Broker(self.store, is_alone=lambda: False, is_ready=lambda: True).bridge
         self.replicator = Replicator(
             transport, 8, random.Random(), self.store, bridge, make_protocol(self.store), client
         )

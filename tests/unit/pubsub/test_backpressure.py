@@ -131,7 +131,7 @@ def test_messages_beyond_the_capacity_arrive_in_order_even_if_keys_run_out() -> 
 
 def test_node_without_peers_never_waits() -> None:
     store = make_store(1, SMALL)
-    channels = Broker(store, is_alone=lambda: True)
+    channels = Broker(store, is_alone=lambda: True, is_ready=lambda: True)
     channels.subscribe(b"news", lambda *_: None)
     assert [channels.try_publish(b"news", b"v" * 9000) for _ in range(20)] == [1] * 20
     assert not channels.must_wait(b"news", b"v" * 9000)

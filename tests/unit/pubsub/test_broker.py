@@ -183,7 +183,7 @@ def test_copy_of_the_map_replays_no_message_from_before_the_start() -> None:
 
 def test_peers_can_not_fill_the_memory_with_messages() -> None:
     store = make_store(1, SMALL)
-    broker = Broker(store, is_alone=lambda: False)
+    broker = Broker(store, is_alone=lambda: False, is_ready=lambda: True)
     for node_id in range(100):
         store.merge([(shard_key_of(BATCH, node_id, b"1"), Entry(store.clock.wall(), node_id, b"v" * 9000))])
     assert 300_000 < broker.bridge.batches.size < 330_000

@@ -22,7 +22,7 @@ glob_like = st.lists(st.sampled_from([b"*", b"?", b"[", b"]", b"^", b"-", b"\\",
 
 def make_broker(node_id: int) -> tuple[Store, Broker]:
     store = Store(node_id, HybridClock(lambda: NOW, lambda: NOW))
-    return store, Broker(store, is_alone=lambda: False)
+    return store, Broker(store, is_alone=lambda: False, is_ready=lambda: True)
 
 
 @given(st.lists(st.lists(messages)))

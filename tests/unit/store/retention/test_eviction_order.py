@@ -166,7 +166,7 @@ def test_accepted_write_that_fills_the_last_free_bytes_stays() -> None:
 
 def test_messages_of_peers_evict_nothing() -> None:
     store = make_store(1, SMALL)
-    Broker(store, is_alone=lambda: False)  # gives pub/sub batches a quota of their own
+    Broker(store, is_alone=lambda: False, is_ready=lambda: True)  # gives pub/sub batches a quota of their own
     sessions = write(store, b"session", 100, bytes(600))
     batch = Entry(store.clock.wall(), 9, bytes(3_000), encode_attributes(NOON + 60 * MICROS))
     assert store.merge((b"\0~%016x:1" % node, batch) for node in range(10)).applied == 10
