@@ -35,6 +35,7 @@ from gossip.sync.push.links import MAX_LINKS
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 
 _NO_NODE = ok("node", "no node runs here")
+_UNCHECKED = "nothing was checked"
 
 
 def declare_doctor(new_parser: NewParser) -> None:
@@ -87,7 +88,7 @@ def _choose_checks(args: Namespace) -> Iterator[Finding]:
     if args.url:
         if flag := next((setting.flag for setting in SETTINGS if flags[setting.field] is not None), None):
             raise WrongUsage(f"give either --url, or a node's flags such as {flag}")
-        yield from _check_from_outside(args.url, read_token(args.token_file), if_refused=wrong)
+        yield from _check_from_outside(args.url, read_token(args.token_file), if_unchecked=wrong)
         return
     try:
         settings = load_settings(flags, os.environ)
@@ -95,8 +96,11 @@ def _choose_checks(args: Namespace) -> Iterator[Finding]:
         yield wrong("settings", str(error))
         return
     if url and not settings.explicit:
-        # A refusal is only a warning here, because pipelines with this variable have always got status 0 for it.
-        yield from _check_from_outside(url, read_token(args.token_file), if_refused=warning)
+        # Applications set the variable, too, and their pipelines may run the doctor before a node starts.
+        try:
+            yield from _check_from_outside(url, read_token(args.token_file), if_unchecked=warning)
+        except WrongUsage as error:
+            yield warning("node", f"{_UNCHECKED}: {error}")
         return
     if args.token_file:
         raise WrongUsage("--token-file needs --url; with a node's settings, give --client-token-file")
@@ -105,17 +109,15 @@ def _choose_checks(args: Namespace) -> Iterator[Finding]:
     yield from _check_beside(settings)
 
 
-def _check_from_outside(url: str, token: str | None, if_refused: Callable[[str, str], Finding]) -> Iterator[Finding]:
+def _check_from_outside(url: str, token: str | None, if_unchecked: Callable[[str, str], Finding]) -> Iterator[Finding]:
     try:
         node = ExaminedNode(url, token)
     except ValueError as error:
         raise WrongUsage(str(error)) from None
     except GossipcarError as error:
-        if isinstance(error, RequestRefused) and error.status == 401:
-            advice = "name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE"
-            yield if_refused("node", f"nothing was checked, because {error}; {advice}")
-        else:
-            yield wrong("node", str(error))
+        wants_token = isinstance(error, RequestRefused) and error.status == 401
+        advice = "; name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE" if wants_token else ""
+        yield if_unchecked("node", f"{_UNCHECKED}: {error}{advice}")
         return
     yield ok("node", f'{node.stats.get("name") or "a node"} answers; "{HERE}" below is that node')
     yield from node.check()

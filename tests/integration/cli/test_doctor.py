@@ -106,11 +106,18 @@ def test_url_names_the_node_and_settings_come_before_the_variable(pair: list[Run
         bare_doctor(CLIENT_PORT=str(node.client_port), GOSSIPCAR_URL=nowhere),
     ):
         assert (report.status, len(report.about("sync")), len(report.about("GOSSIPCAR_URL"))) == (0, 1, 1)
-    assert bare_doctor(GOSSIPCAR_URL=nowhere).lines[-1] == "1 thing is wrong"
+    assert bare_doctor("--url", nowhere).status == 1
     assert bare_doctor("--url", node.url, "--peers=a:1") == (
         2, [], "gossipcar: give either --url, or a node's flags such as --peers\n"
     )  # fmt: skip
     assert bare_doctor("--url", "ftp://a").status == 2
+
+
+@pytest.mark.parametrize(("scheme", "token_file"), [("http", ""), ("redis", ""), ("http", "missing")])
+def test_variable_that_leads_to_no_node_is_only_a_warning(scheme: str, token_file: str) -> None:
+    report = bare_doctor(GOSSIPCAR_URL=f"{scheme}://127.0.0.1:{free_ports(1)[0]}", GOSSIPCAR_TOKEN_FILE=token_file)
+    assert (report.status, report.lines[-1]) == (0, "1 warning")
+    assert report.about("node")[0].startswith("warning node: nothing was checked: ")
 
 
 def test_killed_peer_is_named_without_the_other_flags_of_the_node() -> None:
