@@ -169,6 +169,10 @@ class Membership:
         peers = {at: peer for at, peer in view.peers.items() if at not in self._own_until or peer.has_answered}
         return peers | {address: peer for address, peer in view.removed.items() if peer.fault}
 
+    def count_shown(self) -> int:
+        """Returns the number of addresses in `shown`, without the removed ones."""
+        return sum(address in self for address in self.shown())
+
     def overview(self) -> Overview:
         """Returns the health and the stats of all peers."""
         return overview_of(self.shown(), self.stats)
