@@ -5,7 +5,7 @@ import os
 import select
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 from typing import Any, Literal, TypeVar
 
@@ -13,6 +13,7 @@ from .background import Callback, EventStream, MirroredKeys
 from .client import run
 from .computing import ComputingOperations
 from .connections import Connections
+from .durations import Duration
 from .keeper import Keeper
 from .node_warnings import OnWarning
 from .operations import target
@@ -39,7 +40,7 @@ class AsyncioStream:
         # Ask the socket, because the event loop may not have run since the node closed the connection.
         return not _is_readable(self._transport.get_extra_info("socket").fileno())
 
-    def send(self, data: bytes) -> None:
+    def send(self, data: bytes, seconds: float) -> None:
         self._transport.write(data)
 
     async def receive(self, count: int, seconds: float) -> bytes:
@@ -166,17 +167,23 @@ class AsyncClient(ComputingOperations):
     def __init__(
         self,
         url: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         token: str | None = None,
         *,
+        retry_for: Duration = 0,
         on_warning: OnWarning | None = None,
     ) -> None:
         """Creates a client of the node at `url`, by default at GOSSIPCAR_URL or on localhost, without connecting.
 
-        `timeout` is in seconds per request. `token` is the bearer token, if the node requires one. `on_warning(text)`
-        gets each warning, such as the node's about a request; without it, the logger `gossip.client` gets each once.
+        `timeout` is per request. `token` is the bearer token, if the node requires one. `on_warning(text)` gets each
+        warning, such as the node's about a request; without it, the logger `gossip.client` gets each once.
+
+        With `retry_for`, a request waits up to that long for a node that restarts. A write that the node may have made
+        is not repeated.
         """
-        super().__init__(Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning))
+        super().__init__(
+            Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning, retry_for)
+        )
         self._renewals = self._connections.copy()
         """For `keep`, whose writes and deletes don't wait behind a burst of other calls."""
         self._keeper = PerLoop[Keeper](partial(_TaskKeeper, self._renewals))
@@ -194,25 +201,25 @@ class AsyncClient(ComputingOperations):
             self._connections.close()
             self._renewals.close()
 
-    def keep(self, key: str, value: bytes | str, *, ttl: float) -> "AsyncKept":
+    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> "AsyncKept":
         """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit.
 
-        `ttl` is in seconds. If the process dies, the value expires after that time.
+        If the process dies, the value expires after `ttl`.
         """
         return AsyncKept(self._keeper, key, value, ttl)
 
     @asynccontextmanager
-    async def follow(self, prefix: str, callback: Callback | None = None) -> AsyncIterator[MirroredKeys]:
+    async def follow(
+        self, prefix: str, callback: Callback | None = None, *, optional: bool = False
+    ) -> AsyncIterator[MirroredKeys]:
         """Yields to an `async with` block a read-only dict of the keys with `prefix`, kept up to date by a task.
 
         `callback(key, value)` is called for each key of the initial load and for each change, with None for a removed
-        key.
+        key. With `optional`, the block neither waits nor fails if no node answers: the dict stays empty until one does.
         """
-        async with self.watch(prefix=prefix) as watch:
-            keys = MirroredKeys(
-                asyncio.run, self, watch._stream, prefix, partial(_call_in_task, callback) if callback else None
-            )
-            await keys.read()
+        async with aclosing(_TaskStream(self._connections, target("/watch", prefix=prefix))) as watch:
+            keys = MirroredKeys(asyncio.run, watch, prefix, partial(_call_in_task, callback) if callback else None)
+            await keys.start(optional)
             task = asyncio.create_task(keys.follow())
             keys.follower.set(task)
             try:
@@ -274,12 +281,12 @@ class _TaskStream(EventStream):
     async def open(self) -> None:
         """Starts the stream. Raises NotReachable or RequestRefused."""
         try:
-            await self._connect()
+            await self.connect()
         except BaseException:
             self._disconnect()
             raise
 
-    async def close(self) -> None:
+    async def aclose(self) -> None:
         """Disconnects, and waits for the task to end."""
         self._stop()
         if reads := self._reads.get():
@@ -343,7 +350,7 @@ class AsyncEvents(AsyncIterator[T]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._stream.close()
+        await self._stream.aclose()
 
     async def next_event(self) -> Event | None:
         """Returns the next server-sent event, or None once the stream is closed. Raises RequestRefused."""
@@ -377,7 +384,7 @@ class AsyncSubscription(AsyncEvents[Message]):
 class AsyncKept:
     """A key whose TTL a task renews during an `async with` block. The key is deleted when the block ends."""
 
-    def __init__(self, keeper: PerLoop[Keeper], key: str, value: bytes | str, ttl: float) -> None:
+    def __init__(self, keeper: PerLoop[Keeper], key: str, value: bytes | str, ttl: Duration) -> None:
         self._keeper = keeper
         self._key, self._value, self._ttl = key, value, ttl
 

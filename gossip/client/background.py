@@ -18,7 +18,7 @@ from .connections import Connections
 from .messages import HttpRequest, parsing_response
 from .operations import Operations
 from .processes import PerProcess
-from .results import Entry, Event, GossipcarError, NotReachable, RequestRefused
+from .results import Entry, Event, GossipcarError, is_temporary
 from .wire import Connection
 
 SILENCE_SECONDS = 40.0
@@ -128,13 +128,16 @@ class EventStream:
             except (OSError, StopAsyncIteration):
                 self._disconnect()
 
-    async def _connect(self) -> None:
-        """Starts or resumes the stream. Raises NotReachable or RequestRefused."""
+    async def connect(self, *, retry: bool = True) -> None:
+        """Starts or resumes the stream. `retry` says whether the client's `retry_for` applies.
+
+        Raises NotReachable or RequestRefused.
+        """
         headers = {"Accept": "text/event-stream"}
         if self._last_id is not None:
             headers["Last-Event-ID"] = self._last_id
         request = HttpRequest("GET", self._target, None, headers)
-        connection, chunks = await self.connections.open_stream(request)
+        connection, chunks = await self.connections.open_stream(request, retry=retry)
         parser = self._parse(chunks, connection.url)
         self._link.set((connection, parser))
         self.events_since_connect = 0
@@ -183,11 +186,9 @@ class EventStream:
             if self.closed:
                 return
             try:
-                await self._connect()
-            except NotReachable:
-                continue
-            except RequestRefused as refused:
-                if refused.status != 503:
+                await self.connect(retry=False)
+            except GossipcarError as error:
+                if not is_temporary(error):
                     raise
                 continue
             if self._on_gap:
@@ -214,18 +215,18 @@ class MirroredKeys(Mapping[str, bytes]):
     def __init__(
         self,
         run: Callable[[Coroutine[Any, Any, None]], None],
-        operations: Operations,
         watch: EventStream,
         prefix: str,
         callback: Callback | None,
     ) -> None:
         """Creates an empty mirror, a client-side copy of the keys that start with `prefix`.
 
-        `operations` loads the keys, and `watch` streams their changes, for each of which `callback(key, value)` is
-        called. `run` runs a coroutine to completion in the calling thread; the update thread uses it.
+        `watch` streams the keys' changes, for each of which `callback(key, value)` is called. `run` runs a coroutine to
+        completion in the calling thread; the update thread uses it.
         """
         self._run = run
-        self._operations = operations
+        self._operations = Operations(watch.connections, retry=False)
+        """For the update thread, which has a backoff of its own, and must end soon after `close`."""
         self._watch = watch
         self._prefix = prefix
         self._callback = callback
@@ -290,21 +291,35 @@ class MirroredKeys(Mapping[str, bytes]):
         thread.start()
         return thread
 
+    async def start(self, optional: bool) -> None:
+        """Starts the watch, and loads the keys. Raises NotReachable or RequestRefused.
+
+        If the mirror is `optional`, and its node is down, it warns instead, and leaves both steps to `follow`.
+        """
+        try:
+            await self._watch.connect(retry=not optional)
+            await self._read(Operations(self._watch.connections, retry=not optional))
+        except GossipcarError as error:
+            if not (optional and is_temporary(error)):
+                raise
+            self._watch.drop_backlog()
+            await self._watch.connections.warn(f"the copy of {self._prefix!r} is empty until a node answers: {error}")
+
     async def follow(self) -> None:
         """Applies the node's change events to this client-side copy until the stream is closed. Reloads when needed."""
         while not self._watch.closed:
             try:
                 if not self._complete:
-                    await self.read()
+                    await self._read(self._operations)
                 if event := await self._watch.next_event():
                     await self._apply(event)
             except GossipcarError:
                 self._complete = False
                 await self._watch.pause(RETRY_SECONDS)
 
-    async def read(self) -> None:
+    async def _read(self, operations: Operations) -> None:
         """Loads all keys with the prefix from the node into this client-side copy, and drops keys that are gone."""
-        found = {key: entry async for key, entry in self._operations.entries(self._prefix)}
+        found = {key: entry async for key, entry in operations.entries(self._prefix)}
         for key in (self._values.keys() | self._unreported) - found.keys():
             await self._set(key, None)
         for key, entry in found.items():

@@ -11,13 +11,15 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping  # noqa: F401
 from contextlib import ExitStack, suppress
+from datetime import timedelta  # noqa: F401
 from functools import partial, update_wrapper
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, ClassVar, Concatenate, ParamSpec, TypeVar
 
 from .background import Callback, EventStream, MirroredKeys
 from .callbacks import NEEDS_ASYNC_CLIENT, refuse_coroutine_function
-from .computing import Compute, ComputingOperations
+from .computing import Compute, ComputingOperations, Ttl
 from .connections import Connections
+from .durations import Duration
 from .keeper import Keeper
 from .node_warnings import OnWarning
 from .operations import Operations, target
@@ -94,7 +96,8 @@ class Client(Closing):
 
     Keys are text. Values are bytes; text is stored as UTF-8. Each call raises NotReachable if no node answers within
     `timeout` seconds, and RequestRefused if the node refuses the request. Without a `timeout`, a call to a hung node
-    fails after 1 s, and a call to a responsive node that is still bootstrapping waits up to 5 s.
+    fails after 1 s, and a call to a responsive node that is still bootstrapping waits up to 5 s. A
+    duration is a number of seconds, or a `timedelta`.
 
     Threads and forked processes may share a client. It can be pickled.
 
@@ -108,19 +111,25 @@ class Client(Closing):
     def __init__(
         self,
         url: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         token: str | None = None,
         *,
+        retry_for: Duration = 0,
         on_warning: OnWarning | None = None,
     ) -> None:
         """Creates a client, which connects on its first request. Raises ValueError for an invalid argument.
 
         `url` defaults to the environment variable GOSSIPCAR_URL, and without it to the node on localhost. `timeout` is
-        in seconds per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each
-        warning, such as the node's about a request; without it, the logger `gossip.client` gets each text once.
+        per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each warning,
+        such as the node's about a request; without it, the logger `gossip.client` gets each text once.
+
+        With `retry_for`, a request waits up to that long for a node that restarts. A write that the node may have made
+        is not repeated.
         """
         refuse_coroutine_function(on_warning)
-        self._connections = Connections(_connect, _sleep, _Semaphore, url, timeout, token, on_warning=on_warning)
+        self._connections = Connections(
+            _connect, _sleep, _Semaphore, url, timeout, token, PerProcess, on_warning, retry_for
+        )
         self._operations = ComputingOperations(self._connections)
         self._renewals = self._connections.copy()
         """For `keep`, whose writes and deletes don't wait behind a burst of other calls."""
@@ -152,11 +161,11 @@ class Client(Closing):
     entries = _iterator(Operations.entries)
 
     @_described_as(ComputingOperations.get_or_compute)
-    def get_or_compute(self, key: str, compute: Compute, *, ttl: float, patience: float = 30.0) -> bytes:
+    def get_or_compute(self, key: str, compute: Compute, *, ttl: Ttl, patience: Duration = 30.0) -> bytes:
         refuse_coroutine_function(compute)
         return run(self._operations.get_or_compute(key, compute, ttl=ttl, patience=patience))
 
-    def keep(self, key: str, value: bytes | str, *, ttl: float) -> "Kept":
+    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> "Kept":
         """Writes a value, keeps renewing its TTL during a `with` block, and deletes the key when the block ends.
 
         If the process dies inside the block, the value expires after `ttl` seconds. If another client overwrites the
@@ -164,14 +173,16 @@ class Client(Closing):
         """
         return Kept(self._keeper.get(), key, value, ttl)
 
-    def follow(self, prefix: str, callback: Callback | None = None) -> "Mirror":
+    def follow(self, prefix: str, callback: Callback | None = None, *, optional: bool = False) -> "Mirror":
         """Returns a local, read-only dict of all keys that start with `prefix`, which a thread keeps up to date.
 
         Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
         for each change; the value is None if the key was deleted or has expired.
+
+        With `optional`, the call neither waits nor fails if no node answers: the dict stays empty until one does.
         """
         refuse_coroutine_function(callback)
-        return Mirror(self._operations, self.watch(prefix=prefix), prefix, callback)
+        return Mirror(Watch(self._connections, target("/watch", prefix=prefix)), prefix, callback, optional)
 
     def watch(
         self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None, values: bool = False
@@ -187,7 +198,9 @@ class Client(Closing):
         ...     event.kind, event.key, event.entry.value
         ('put', 'door', b'open')
         """
-        return Watch(self._connections, target("/watch", k=keys, prefix=prefix, values=1 if values else None), since)
+        watch = Watch(self._connections, target("/watch", k=keys, prefix=prefix, values=1 if values else None), since)
+        run(watch.connect())
+        return watch
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None
@@ -203,7 +216,9 @@ class Client(Closing):
         """
         refuse_coroutine_function(on_gap)
         path = target("/subscribe", channel=channels, pattern=pattern, format="json")
-        return Subscription(self._connections, path, on_gap=on_gap)
+        subscription = Subscription(self._connections, path, on_gap=on_gap)
+        run(subscription.connect())
+        return subscription
 
 
 class BlockingEvents(EventStream, Closing, Iterator[T]):
@@ -213,11 +228,9 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """Starts the stream. Raises NotReachable or RequestRefused."""
         super().__init__(*args, **kwargs)
         self._reading = PerProcess(threading.Lock)
         self._closing = PerProcess(threading.Event)
-        run(self._connect())
 
     async def pause(self, seconds: float) -> None:
         self._closing.get().wait(seconds)
@@ -272,10 +285,10 @@ class Mirror(MirroredKeys, Closing):
 
     _watch: Watch
 
-    def __init__(self, operations: Operations, watch: Watch, prefix: str, callback: Callback | None) -> None:
-        super().__init__(run, operations, watch, prefix, callback)
+    def __init__(self, watch: Watch, prefix: str, callback: Callback | None, optional: bool) -> None:
+        super().__init__(run, watch, prefix, callback)
         try:
-            run(self.read())
+            run(self.start(optional))
         except BaseException:
             watch.close()
             raise
@@ -299,7 +312,7 @@ class Mirror(MirroredKeys, Closing):
 class Kept(Closing):
     """A key whose TTL a thread renews until `close()` is called or the `with` block ends. Then the key is deleted."""
 
-    def __init__(self, keeper: Keeper, key: str, value: bytes | str, ttl: float) -> None:
+    def __init__(self, keeper: Keeper, key: str, value: bytes | str, ttl: Duration) -> None:
         kept = run(keeper.add(key, value, ttl))
         # Only this process deletes the key at the end of the `with` block; a forked child must not.
         self._cleanup = PerProcess[Any](ExitStack)
@@ -346,17 +359,24 @@ def is_idle(connection: socket.socket) -> bool:
 class BlockingStream:
     """A TCP connection that implements the `Stream` protocol on a blocking socket. Its coroutines never suspend."""
 
-    def __init__(self, host: str, port: int, timeout: float) -> None:
-        self._timeout = timeout
-        self._socket = socket.create_connection((host, port), timeout)
+    _open_sockets: ClassVar[set[socket.socket]] = set()
+    """Keeps each socket alive until its stream has closed it. Python warns if it collects an open socket, and collects
+    the objects of a reference cycle in any order."""
+
+    def __init__(self, connected: socket.socket) -> None:
+        self._socket = connected
+        self._open_sockets.add(self._socket)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def __del__(self) -> None:
+        self.close()
 
     @property
     def is_open(self) -> bool:
         return is_idle(self._socket)
 
-    def send(self, data: bytes) -> None:
-        self._socket.settimeout(self._timeout)
+    def send(self, data: bytes, seconds: float) -> None:
+        self._socket.settimeout(seconds)
         # The node may reject a large request and close early. Ignore the send error: the response gives the reason.
         with suppress(ConnectionError):
             self._socket.sendall(data)
@@ -371,6 +391,7 @@ class BlockingStream:
 
     def close(self) -> None:
         self._socket.close()
+        self._open_sockets.discard(self._socket)
 
 
 class _Semaphore:
@@ -412,7 +433,7 @@ async def _sleep(seconds: float) -> None:
 
 
 async def _connect(host: str, port: int, timeout: float) -> BlockingStream:
-    return BlockingStream(host, port, timeout)
+    return BlockingStream(socket.create_connection((host, port), timeout))
 
 
 def run(coroutine: Awaitable[T]) -> T:

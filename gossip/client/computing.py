@@ -19,11 +19,15 @@ from contextlib import suppress
 from inspect import isawaitable
 from typing import NamedTuple
 
+from .connections import Connections
+from .durations import Duration, to_seconds
 from .messages import parsing_response
 from .operations import Operations, key_path
 from .results import ConditionFailed, GossipcarError, NotConfirmed, NotReachable, RequestRefused, Written, encode_value
 
 Compute = Callable[[], bytes | str | Awaitable[bytes | str]]
+Ttl = Duration | Callable[[bytes], Duration]
+"""For how long a computed value is fresh, or a function that gets the value and returns that duration."""
 
 _CLAIM = "claim/"
 _POLL_SECONDS = 0.05
@@ -46,19 +50,24 @@ class _Cached(NamedTuple):
 class ComputingOperations(Operations):
     """The map operations, and `get_or_compute`, which is built on them."""
 
-    async def get_or_compute(self, key: str, compute: Compute, *, ttl: float, patience: float = 30.0) -> bytes:
+    def __init__(self, connections: Connections) -> None:
+        super().__init__(connections)
+        self._claims = Operations(connections, retry=False)
+        """For writes of claims. They only save work, so they don't wait for a node that restarts."""
+
+    async def get_or_compute(self, key: str, compute: Compute, *, ttl: Ttl, patience: Duration = 30.0) -> bytes:
         """Returns the value of a key. If it is missing or older than `ttl` seconds, stores and returns `compute()`.
 
         Of concurrent callers in all pods, one computes the value. The others wait, or get the old value, which stays in
         the map for `patience` seconds beyond `ttl`. After `patience` seconds without a result, another caller takes
-        over.
+        over. `ttl` may be a function, which gets the computed value as bytes, and returns the duration.
 
         The result isn't stored if the key has changed during the computation. If the node fails to store it, the client
         warns. The caller gets the result in both cases. With `AsyncClient`, `compute` may be a coroutine function.
 
         Raises RequestRefused, after the computation, if `ttl` plus `patience` is not a valid TTL.
         """
-        claim_key, own_claim = _CLAIM + key, None
+        claim_key, own_claim, patience = _CLAIM + key, None, to_seconds(patience)
         while True:
             cached = await self._read_cached(key, patience)
             if cached and not cached.is_stale:
@@ -77,17 +86,17 @@ class ComputingOperations(Operations):
         try:
             if own_claim:
                 with suppress(GossipcarError):
-                    own_claim = await self.renew(claim_key, patience, if_match=own_claim)
+                    own_claim = await self._claims.renew(claim_key, patience, if_match=own_claim)
             return await self._refresh(key, compute, ttl, patience, own_claim)
         finally:
             if own_claim:
                 with suppress(GossipcarError):
-                    await self.delete(claim_key, if_match=own_claim)
+                    await self._claims.delete(claim_key, if_match=own_claim)
 
     async def _claim(self, claim_key: str, ttl: float) -> str | None:
         """Returns the ETag of a new claim, or None if the node fails. Raises ConditionFailed if a claim exists."""
         try:
-            written = await self._swap(claim_key, _COMPUTING, ttl, old=None)
+            written = await _swap(self._claims, claim_key, _COMPUTING, ttl, old=None)
         except NotReachable:
             return None
         except RequestRefused as refused:
@@ -96,15 +105,16 @@ class ComputingOperations(Operations):
             return None
         return written.etag
 
-    async def _refresh(self, key: str, compute: Compute, ttl: float, patience: float, own_claim: str | None) -> bytes:
+    async def _refresh(self, key: str, compute: Compute, ttl: Ttl, patience: float, own_claim: str | None) -> bytes:
         """Computes, stores and returns the value, unless the holder of an earlier claim has just stored one."""
         cached = await self._read_cached(key, patience)
         if cached and not cached.is_stale:
             return cached.value
         computed = compute()
         value = encode_value(await computed if isawaitable(computed) else computed)
+        fresh_seconds = to_seconds(ttl(value) if callable(ttl) else ttl)
         try:
-            await self._swap(key, value, ttl + patience, old=cached)
+            await _swap(self, key, value, fresh_seconds + patience, old=cached)
         except ConditionFailed:
             pass  # a write or a delete came during the computation, and is newer than the result
         except GossipcarError as error:
@@ -112,18 +122,9 @@ class ComputingOperations(Operations):
                 raise  # an invalid TTL, with which no later call would store a value either
             if own_claim and isinstance(error, RequestRefused):
                 with suppress(GossipcarError):  # the mark has a new ETag, so the claim's release leaves it
-                    await self.put(_CLAIM + key, _UNSTORED, ttl=_UNSTORED_SECONDS, if_match=own_claim)
+                    await self._claims.put(_CLAIM + key, _UNSTORED, ttl=_UNSTORED_SECONDS, if_match=own_claim)
             await self._connections.warn(f"get_or_compute could not store its value: {error}")
         return value
-
-    async def _swap(self, key: str, value: bytes, ttl: float, old: _Cached | None) -> Written:
-        """Writes a value if the key still has `old` in the pods that answer. Raises ConditionFailed otherwise."""
-        etag = old.etag if old else None
-        try:
-            return await self.put(key, value, ttl=ttl, if_match=etag, if_none_match=etag is None, wait="all")
-        except NotConfirmed as unacked:
-            written: Written = unacked.result
-            return written
 
     async def _read_cached(self, key: str, patience: float) -> _Cached | None:
         """Returns the value of a key, or None if the key is absent. A value without a TTL is never stale."""
@@ -139,3 +140,13 @@ class ComputingOperations(Operations):
             expiry = response.headers.get("gossip-expiry")
             is_stale = expiry is not None and int(expiry) / 1e6 - now <= patience
         return _Cached(response.body, response.header("ETag"), is_stale)
+
+
+async def _swap(operations: Operations, key: str, value: bytes, ttl: float, old: _Cached | None) -> Written:
+    """Writes a value if the key still has `old` in the pods that answer. Raises ConditionFailed otherwise."""
+    etag = old.etag if old else None
+    try:
+        return await operations.put(key, value, ttl=ttl, if_match=etag, if_none_match=etag is None, wait="all")
+    except NotConfirmed as unacked:
+        written: Written = unacked.result
+        return written

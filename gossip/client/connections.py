@@ -6,9 +6,9 @@ Invariants:
 - Exclusive connections: each request takes an idle connection, or opens one, and returns it afterwards, so threads can
   share a client. Each process, and with asyncio each event loop, has its own request queues.
 - Two queues: writes that wait for acks have their own turns and connections, so a hung peer delays no other request.
-- One retry: a request that fails on a reused connection is sent once more on a new connection, because nodes close idle
-  connections.
-- No unsafe retries: requests that are not idempotent (`POST` and conditional writes) are never retried.
+- One resend: an idempotent request that fails on a reused connection is sent once more on a new connection, because
+  nodes close idle connections. Further attempts need `retry_for` (`retries.py`).
+- Retries keep their turn: so a request waits for its turn only behind requests that have begun earlier.
 - No token leak: without a URL, the client sends its token only to a program that has answered like a node.
 - Liveness probe: without an explicit timeout, a request to a hung node fails after one second. A bootstrapping node
   holds requests for longer, so after half a second without a response, the client probes `/stats`, and keeps waiting if
@@ -27,12 +27,14 @@ from urllib.parse import urlsplit
 
 from . import redirects
 from .callbacks import call_back
+from .durations import Duration, capped, to_seconds
 from .messages import HttpRequest, HttpResponse, not_a_node
 from .node_warnings import OnWarning, log_once, parse_warnings
 from .pool import Pool
 from .processes import PerProcess
 from .request_queue import ACK_TURNS, LOCAL_TURNS, RequestQueue, Semaphore
-from .results import GossipcarError, NotReachable, RequestRefused
+from .results import GossipcarError, NotReachable, RequestRefused, is_temporary
+from .retries import Retries
 from .wire import Connect, Connection
 
 DEFAULT_URLS = ("http://localhost:80", "http://localhost:8080")
@@ -64,25 +66,30 @@ class Connections:
         sleep: Callable[[float], Awaitable[object]],
         semaphore: Callable[[int], Semaphore],
         url: str | None,
-        timeout: float | None,
+        timeout: Duration | None,
         token: str | None = None,
         per_owner: type[PerProcess[Any]] = PerProcess,
         on_warning: OnWarning | None = None,
+        retry_for: Duration = 0,
     ) -> None:
-        """Opens no connection yet. Raises ValueError for an invalid URL, token or timeout.
+        """Opens no connection yet. Raises ValueError for an invalid URL, token or duration.
 
-        `connect`, `sleep` and `semaphore` are the blocking or the asyncio forms, `timeout` is in seconds, and `token`
-        is a bearer token. Without a URL or GOSSIPCAR_URL, the first request looks for a node on localhost.
+        `connect`, `sleep` and `semaphore` are the blocking or the asyncio forms, and `token` is a bearer token. Without
+        a URL or GOSSIPCAR_URL, the first request looks for a node on localhost.
         `per_owner` keeps pools and queues apart: `PerProcess` for each process, or `PerLoop` for each event loop.
         `on_warning` gets the node's warnings, which are otherwise logged.
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
         if timeout is not None:
+            timeout = to_seconds(timeout)
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._arguments = connect, sleep, semaphore, url, timeout, token, per_owner, on_warning
+        self._retry_seconds = to_seconds(retry_for)
+        if not self._retry_seconds >= 0:
+            raise ValueError(f"retry_for is a positive number of seconds, or 0 for no retries, not {retry_for}")
+        self._arguments = connect, sleep, semaphore, url, timeout, token, per_owner, on_warning, retry_for
         self._on_warning = on_warning or log_once
         self._connect = connect
         self.sleep = sleep
@@ -123,29 +130,45 @@ class Connections:
         """Returns connections to the same node that have queues of their own."""
         return Connections(*self._arguments)
 
-    async def send(self, request: HttpRequest) -> HttpResponse:
-        """Sends a request and returns its response.
+    async def send(self, request: HttpRequest, *, retry: bool = True) -> HttpResponse:
+        """Sends a request and returns its response. `retry` says whether the client's `retry_for` applies.
 
         Raises NotReachable if no node answers, and RequestRefused for an error status.
         """
         queue = self._local_queue if request.ack_seconds is None else self._ack_queue
+        retries = Retries(self.sleep, self._retry_seconds if retry else 0)
+        request = request._replace(deadline=retries.deadline + (request.ack_seconds or 0.0))
         try:
-            (response,) = await queue.get().run(partial(self._send_with_retry, request))
+            response = await queue.get().run(partial(self._send_with_retries, request, retries))
         except OSError as error:
             raise self._not_reachable(error) from error
         await self._report_warnings(response.headers)
         return response.check()
 
-    async def _send_with_retry(self, request: HttpRequest, pool: Pool) -> list[HttpResponse]:
-        """Sends a request on an idle connection, or else on a new one. Raises OSError."""
+    async def _send_with_retries(self, request: HttpRequest, retries: Retries, pool: Pool) -> HttpResponse:
+        """Returns the response to the request's last attempt. Raises OSError or NotReachable."""
+        while True:
+            try:
+                (response,) = await self._send_pooled(request, retries, pool)
+            except OSError:
+                if not (request.is_read and await retries.back_off()):
+                    raise
+            else:
+                if not (response.asks_for_retry and await retries.back_off()):
+                    return response
+
+    async def _send_pooled(self, request: HttpRequest, retries: Retries, pool: Pool) -> list[HttpResponse]:
+        """Sends a request on an idle connection, or else on a new one. Raises OSError or NotReachable."""
         if idle := pool.take_idle():
             try:
                 return await self._exchange(idle, [request], pool)
             except ConnectionError:
-                # The node closed the idle connection just as it was reused. Retry only idempotent requests.
-                if request.method == "POST" or request.headers.keys() & {"If-Match", "If-None-Match"}:
+                if not request.is_idempotent:
                     raise
-        return await self._exchange(await self._open(), [request], pool)
+            # Either the node closed the idle connection just as it was reused, or it has died, and may have made the
+            # write. So don't wait for a restart.
+            return await self._exchange(await self._open(retries.deadline), [request], pool)
+        return await self._exchange(await self._open_with_retries(retries), [request], pool)
 
     async def send_pipelined(self, requests: Sequence[HttpRequest]) -> list[HttpResponse]:
         """Sends requests in one round trip, without waiting for a turn. Raises NotReachable.
@@ -158,13 +181,22 @@ class Connections:
         except OSError as error:
             raise self._not_reachable(error) from error
 
-    async def open_stream(self, request: HttpRequest) -> tuple[Connection, AsyncIterator[bytes]]:
-        """Sends a request on a dedicated connection. Returns the connection, and an iterator over the body's chunks.
+    async def open_stream(self, request: HttpRequest, *, retry: bool) -> tuple[Connection, AsyncIterator[bytes]]:
+        """Sends a read on a dedicated connection. Returns the connection, and an iterator over the body's chunks.
 
-        Raises NotReachable or RequestRefused.
+        `retry` says whether the client's `retry_for` applies. Raises NotReachable or RequestRefused.
         """
+        retries = Retries(self.sleep, self._retry_seconds if retry else 0)
+        while True:
+            try:
+                return await self._open_stream_once(request._replace(deadline=retries.deadline))
+            except GossipcarError as error:
+                if not (is_temporary(error) and await retries.back_off()):
+                    raise
+
+    async def _open_stream_once(self, request: HttpRequest) -> tuple[Connection, AsyncIterator[bytes]]:
         try:
-            connection = await self._open()
+            connection = await self._open(request.deadline)
             try:
                 await self._send_and_wait(connection, [request])
                 status, headers = await connection.read_head()
@@ -191,22 +223,30 @@ class Connections:
         """Passes a warning to the application's `on_warning`, or else logs it."""
         await call_back(self._on_warning, text)
 
-    async def _open(self) -> Connection:
+    async def _open_with_retries(self, retries: Retries) -> Connection:
+        while True:
+            try:
+                return await self._open(retries.deadline)
+            except (OSError, NotReachable):
+                if not await retries.back_off():
+                    raise
+
+    async def _open(self, deadline: float = math.inf) -> Connection:
         redirect = self.redirect
         address = _parse_url(redirect.url) if redirect else self._address
-        host, port = address or await self._find_node()
-        stream = await self._connect(host, port, self.timeout)
+        host, port = address or await self._find_node(deadline)
+        stream = await self._connect(host, port, capped(self.timeout, deadline))
         if self._follows_redirects:
             redirects.break_at_next_change(stream, opened_under=redirect)
         return Connection(stream, _join(host, port), self.timeout)
 
-    async def _find_node(self) -> tuple[str, int]:
+    async def _find_node(self, deadline: float) -> tuple[str, int]:
         """Returns the (host, port) of the node on localhost, at port 80 or else 8080, and remembers it.
 
         Each URL is probed first, because port 80 may belong to another program. Raises NotReachable.
         """
         for url in DEFAULT_URLS:
-            answer = await self._probe(url, self.timeout)
+            answer = await self._probe(url, capped(self.timeout, deadline))
             if answer and answer.startswith(("upTimeSecs=", _TOKEN_WANTED)):
                 self._address = _parse_url(url)
                 return self._address
@@ -261,7 +301,7 @@ class Connections:
                 return
             if self._probed_at < sent:
                 probed_at = self._probed_at = time.monotonic()
-                await self._probe_liveness(half)
+                await self._probe_liveness(capped(half, requests[0].deadline))
             else:  # another request has probed, or is probing
                 probed_at = self._probed_at
                 if await connection.responds(half):

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from .background import RETRY_SECONDS
 from .callbacks import log_exception
 from .connections import Connections
+from .durations import Duration, to_seconds
 from .messages import HttpRequest, HttpResponse
 from .operations import Operations, key_path, target
 from .redirects import Redirect
@@ -97,9 +98,9 @@ class Keeper(ABC):
     @abstractmethod
     def _wake(self) -> None: ...
 
-    async def add(self, key: str, value: bytes | str, ttl: float) -> KeptKey:
+    async def add(self, key: str, value: bytes | str, ttl: Duration) -> KeptKey:
         """Writes a value, and renews it from now on. Raises the errors of `put`."""
-        kept = KeptKey(key, encode_value(value), ttl, self._connections.redirect)
+        kept = KeptKey(key, encode_value(value), to_seconds(ttl), self._connections.redirect)
         kept.schedule()
         written = await self._operations.put(key, kept.value, ttl=ttl)
         kept.etag = written.etag

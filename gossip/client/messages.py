@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NamedTuple, TypeVar
@@ -43,6 +44,18 @@ class HttpRequest(NamedTuple):
     headers: Mapping[str, str] = {}
     ack_seconds: float | None = None
     """Seconds for which the node may wait for acks, on top of the client's timeout; None if it waits for none."""
+    deadline: float = math.inf
+    """When the request fails, whatever the client's timeout says, in monotonic seconds."""
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the request changes nothing. An export is a POST only because a key is its body."""
+        return self.method == "GET" or self.target.startswith("/export")
+
+    @property
+    def is_idempotent(self) -> bool:
+        """Whether the request leaves the same map if it is made twice in a row."""
+        return self.method != "POST" and not self.headers.keys() & {"If-Match", "If-None-Match"}
 
 
 class HttpResponse(NamedTuple):
@@ -104,6 +117,11 @@ class HttpResponse(NamedTuple):
     def is_unacked(self) -> bool:
         """Whether the write is stored, but too few peers have acked it."""
         return self.status == 202
+
+    @property
+    def asks_for_retry(self) -> bool:
+        """Whether the node has done nothing, and may succeed soon. A proxy's 503 lacks `Retry-After`."""
+        return self.status == 503 and "retry-after" in self.headers
 
     @property
     def is_last(self) -> bool:

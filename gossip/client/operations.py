@@ -10,10 +10,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from datetime import timedelta
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from .connections import Connections
+from .durations import Duration, to_seconds
 from .messages import HttpRequest, HttpResponse, parsing_response
 from .results import (
     Entry,
@@ -51,8 +53,10 @@ _CANNOT_SKIP = "this node is older than 0.7, and can't skip existing keys; upgra
 class Operations:
     """The map operations of `Client` and `AsyncClient`. The examples are for `Client`; otherwise, add `await`."""
 
-    def __init__(self, connections: Connections) -> None:
+    def __init__(self, connections: Connections, *, retry: bool = True) -> None:
+        """`retry` says whether the client's `retry_for` applies."""
         self._connections = connections
+        self._retry = retry
 
     async def _request(
         self,
@@ -62,7 +66,7 @@ class Operations:
         headers: Mapping[str, str | None] = {},
         *,
         wait: int | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **parameters: object,
     ) -> HttpResponse:
         """Sends a request, leaving out headers and query parameters that are None, and returns the response.
@@ -73,14 +77,14 @@ class Operations:
         seconds = None
         if wait not in (None, 0, "0"):
             # The order of the arguments of `min` makes a NaN timeout count as the longest wait that a node accepts.
-            seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, timeout))
+            seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, to_seconds(timeout)))
         query = target(path, **parameters, wait=wait, timeout=timeout)
         request = HttpRequest(method, query, body, _without_none(headers), ack_seconds=seconds)
-        return await self._connections.send(request)
+        return await self._connections.send(request, retry=self._retry)
 
     async def get(self, key: str) -> bytes | None:
         """Returns the value of a key, or None if the key is absent."""
-        return _value_in(await self._connections.send(HttpRequest("GET", key_path(key))))
+        return _value_in(await self._connections.send(HttpRequest("GET", key_path(key)), retry=self._retry))
 
     async def get_many(self, keys: str | Iterable[str]) -> dict[str, bytes]:
         """Returns the values of `keys` as a dict, leaving out absent keys. The values may total up to 16 MiB."""
@@ -106,12 +110,12 @@ class Operations:
         key: str,
         value: bytes | str,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         content_type: str | None = None,
         if_match: str | None = None,
         if_none_match: bool = False,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> Written:
         """Writes a value. With `ttl`, it expires after that many seconds.
 
@@ -146,19 +150,19 @@ class Operations:
         self,
         values: Mapping[str, bytes | str],
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         content_type: str | None = None,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> ManyWritten:
         """Writes up to 1,000 values: all of them, or none if the node refuses.
 
-        `ttl` (seconds) and `content_type` apply to each value. With `wait` (a number of peers, `"majority"` or
+        `ttl` and `content_type` apply to each value. With `wait` (a number of peers, `"majority"` or
         `"all"`), the call waits up to `wait_timeout` seconds for their acks.
         """
         if not values:
             return ManyWritten(created=0, overwritten=0, confirmed=None)
-        options = _without_none({"ttl": ttl and float(ttl), "contentType": content_type})
+        options = _without_none({"ttl": None if ttl is None else float(to_seconds(ttl)), "contentType": content_type})
         items = {_check_key(key): {**value_to_json(value), **options} for key, value in values.items()}
         body, headers = json.dumps(items, ensure_ascii=False).encode(), {"Content-Type": _JSON}
         response = await self._request("POST", "/map", body, headers, wait=wait, timeout=wait_timeout)
@@ -170,7 +174,7 @@ class Operations:
         *keys: str,
         if_match: str | None = None,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> bool:
         """Deletes keys. Returns whether any of them had a value.
 
@@ -192,7 +196,7 @@ class Operations:
         return found
 
     async def delete_prefix(
-        self, prefix: str, *, wait: int | str | None = None, wait_timeout: float | None = None
+        self, prefix: str, *, wait: int | str | None = None, wait_timeout: Duration | None = None
     ) -> int:
         """Deletes all keys that start with `prefix`. Returns how many there were.
 
@@ -211,7 +215,9 @@ class Operations:
             raise NotConfirmed(min(acks), result=deleted)
         return deleted
 
-    async def take(self, key: str, *, wait: int | str | None = None, wait_timeout: float | None = None) -> bytes | None:
+    async def take(
+        self, key: str, *, wait: int | str | None = None, wait_timeout: Duration | None = None
+    ) -> bytes | None:
         """Deletes a key and returns its value, or None if the key is absent. Use it for tokens that are valid once.
 
         Among concurrent callers at one node, only one gets the value; with `wait="all"` or `wait="majority"`, only one
@@ -232,15 +238,15 @@ class Operations:
         self,
         key: str,
         n: int = 1,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         *,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> int:
         """Adds `n` to a counter and returns its new total. Concurrent additions at different nodes all count.
 
-        `ttl` is in seconds. With `wait` (a number of peers, `"majority"` or `"all"`), the call waits up to
-        `wait_timeout` seconds for their acks.
+        With `wait` (a number of peers, `"majority"` or `"all"`), the call waits up to `wait_timeout` seconds for their
+        acks.
         """
         response = await self._request(
             "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=n, ttl=ttl
@@ -250,11 +256,11 @@ class Operations:
     async def renew(
         self,
         key: str,
-        ttl: float,
+        ttl: Duration,
         *,
         if_match: str | None = None,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> str | None:
         """Makes a value expire in `ttl` seconds from now. Returns its ETag, or None if the key is absent.
 
@@ -278,7 +284,7 @@ class Operations:
         )
         return response.if_acked(response.header("ETag")) if response.found else None
 
-    async def limit(self, key: str, *, max: int, per: int, cost: int = 1) -> RateLimit:
+    async def limit(self, key: str, *, max: int, per: int | timedelta, cost: int = 1) -> RateLimit:
         """Checks one request against a cluster-wide rate limit of `max` requests per `per` seconds for `key`.
 
         An allowed request is counted as `cost` requests. With `cost=0`, the call checks the limit without counting.
@@ -386,7 +392,7 @@ class Operations:
         first_line: int = 1,
         skip_existing: bool = False,
         wait: int | str | None = None,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
     ) -> Imported:
         """Writes up to 1,000 `records`, the JSON lines from `export_records`: all, or none if the node refuses.
 
@@ -461,6 +467,8 @@ def _key_of(record: bytes) -> str:
 
 
 def _to_query(value: object) -> object:
+    if isinstance(value, timedelta):
+        value = to_seconds(value)
     if isinstance(value, float):
         # Format floats in fixed-point notation, because nodes reject exponents such as 1e-05.
         return f"{value:.6f}"

@@ -50,6 +50,11 @@ class NotConfirmed(GossipcarError):
         self.result = result
 
 
+def is_temporary(error: GossipcarError) -> bool:
+    """Returns whether a read that has failed with this error may succeed later, as when the node restarts."""
+    return isinstance(error, NotReachable) or (isinstance(error, RequestRefused) and error.status == 503)
+
+
 def refusal(status: int, body: bytes) -> RequestRefused:
     """Returns the exception for an HTTP error response: ConditionFailed for status 412, else RequestRefused."""
     sentence = body.decode(errors="replace").partition("\n")[0].strip() or _phrase(status)

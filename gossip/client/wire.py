@@ -1,9 +1,11 @@
 """HTTP/1.1 on one TCP connection: writes requests, and parses responses from a buffer."""
 
+import math
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
 
+from .durations import capped
 from .messages import HttpRequest, HttpResponse
 
 MAX_HEADERS = 100
@@ -26,8 +28,8 @@ class Stream(Protocol):
     def is_open(self) -> bool:
         """Whether this idle connection can be reused: the node has neither closed it nor sent unexpected data on it."""
 
-    def send(self, data: bytes) -> None:
-        """Sends requests. The node may answer and disconnect before it has received all of a large value."""
+    def send(self, data: bytes, seconds: float) -> None:
+        """Sends requests, and blocks for at most `seconds`. The node may answer and close before it has all data."""
 
     async def receive(self, count: int, seconds: float) -> bytes:
         """Returns up to `count` bytes, or empty bytes at EOF. Raises TimeoutError after `seconds`."""
@@ -51,6 +53,8 @@ class Connection:
         self.url = f"http://{host}"
         self._host = host
         self._timeout = timeout
+        self._deadline = math.inf
+        """The deadline of the latest requests."""
         self._buffer = b""
 
     @property
@@ -62,12 +66,14 @@ class Connection:
         self.stream.close()
 
     def set_timeout(self, seconds: float) -> None:
-        """Sets the seconds of silence after which a read raises TimeoutError."""
-        self._timeout = seconds
+        """Sets the seconds of silence after which a read raises TimeoutError, and ends the request's deadline."""
+        self._timeout, self._deadline = seconds, math.inf
 
-    def send(self, requests: Iterable[HttpRequest], headers: Mapping[str, str]) -> None:
+    def send(self, requests: Sequence[HttpRequest], headers: Mapping[str, str]) -> None:
         """Sends requests, with `headers` added to each. Raises ValueError if a header value contains a line break."""
-        self.stream.send(b"".join([self._encode(request, headers) for request in requests]))
+        data = b"".join([self._encode(request, headers) for request in requests])
+        self._deadline = requests[0].deadline
+        self.stream.send(data, capped(self._timeout, self._deadline))
 
     def _encode(self, request: HttpRequest, headers: Mapping[str, str]) -> bytes:
         fields = {"Host": self._host, **request.headers, **headers}
@@ -84,7 +90,7 @@ class Connection:
         """Returns whether a response begins within `seconds`. Raises ConnectionError if the connection ends instead."""
         if not self._buffer:
             try:
-                self._buffer = await self.stream.receive(MIN_RECEIVE_BYTES, seconds)
+                self._buffer = await self.stream.receive(MIN_RECEIVE_BYTES, capped(seconds, self._deadline))
             except TimeoutError:
                 return False
         if not self._buffer:
@@ -134,7 +140,7 @@ class Connection:
                 pass
         else:
             yield await self._read(len(self._buffer))
-            while chunk := await self.stream.receive(MIN_RECEIVE_BYTES, self._timeout):
+            while chunk := await self.stream.receive(MIN_RECEIVE_BYTES, capped(self._timeout, self._deadline)):
                 yield chunk
 
     async def _read_size(self) -> int:
@@ -167,7 +173,7 @@ class Connection:
         return b"".join(pieces)
 
     async def _receive(self, count: int) -> bytes:
-        data = await self.stream.receive(count, self._timeout)
+        data = await self.stream.receive(count, capped(self._timeout, self._deadline))
         if not data:
             raise OSError("the response is incomplete")
         return data

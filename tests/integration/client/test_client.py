@@ -7,13 +7,17 @@ import signal
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import requests
 
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, connections, keeper
 from gossip.client.operations import Operations
+from tests.integration.client.faults.clients import KINDS, connect, stop_event_loop
 from tests.integration.client.nodes import copying_node, stop
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -219,3 +223,43 @@ def test_another_client_computes_the_value_if_the_first_one_fails(client: Client
         client.get_or_compute("report", lambda: str(1 // 0), ttl=60)
     client.put("claim/report", "", ttl=0.5)  # that of a client that was killed
     assert client.get_or_compute("report", lambda: "computed", ttl=60) == b"computed"
+
+
+def test_durations_may_be_timedeltas(node: RunningNode) -> None:
+    hour, waits = timedelta(hours=1), {"wait": "all", "wait_timeout": timedelta(seconds=20.5)}
+
+    def hours_left(key: str) -> float:
+        entry = client.entry(key)
+        return round((entry.expiry - entry.stamp) / 3600e6, 1)
+
+    with Client(node.url, timedelta(minutes=1), retry_for=timedelta(minutes=1)) as client:
+        client.put("durations/put", "1", ttl=hour, **waits)
+        client.put_many({"durations/many": "1"}, ttl=30 * 24 * hour, **waits)
+        client.add("durations/add", ttl=hour / 2, **waits)
+        client.put("durations/renew", "1", ttl=hour)
+        client.renew("durations/renew", 2 * hour + timedelta(milliseconds=1), **waits)
+        client.get_or_compute("durations/computed", lambda: "1", ttl=hour, patience=hour / 10)
+        client.get_or_compute("durations/by-result", lambda: "4", ttl=lambda value: int(value) * hour)
+        with client.keep("durations/keep", "1", ttl=3 * hour):
+            found = {key.removeprefix("durations/"): hours_left(key) for key in client.keys("durations/")}
+        assert found == {"put": 1, "many": 720, "add": 0.5, "renew": 2, "computed": 1.1, "by-result": 4, "keep": 3}
+        assert client.limit("durations", max=5, per=hour).headers["RateLimit-Policy"] == '"default";q=5;w=3600'
+        with pytest.raises(RequestRefused, match="ttl"):
+            client.put_many({"durations/many": "1"}, ttl=timedelta(0))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_optional_copy_fills_when_its_node_starts(kind: str) -> None:
+    (port,), warnings = free_ports(1), []
+    absent = SimpleNamespace(url=f"http://127.0.0.1:{port}")
+    with connect(kind, absent, retry_for=3600, on_warning=warnings.append) as client, ExitStack() as stack:
+        copy = stack.enter_context(client.follow("config/", optional=True))
+        assert (copy.copy(), copy.stale) == ({}, True)
+        assert warnings[0].startswith(
+            f"the copy of 'config/' is empty until a node answers: no node answers at {absent.url}"
+        )
+        node = stack.enter_context(RunningNode(client_port=port))
+        for colour in (b"blue", b"green"):
+            node.put("config/colour", colour)
+            wait_until(lambda: (copy.copy(), copy.stale) == ({"config/colour": colour}, False))  # noqa: B023
+    stop_event_loop()

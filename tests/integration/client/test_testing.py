@@ -1,6 +1,7 @@
 """`gossip.client.testing`, which gives other projects a node for their tests."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -10,7 +11,9 @@ import redis
 
 from gossip.client import Client, NotReachable
 from gossip.client.testing import running_cluster, running_node
+from tests.packaging.docs.markdown import text_of
 from tests.support.nodes import ROOT, wait_until
+from tests.support.ports import free_ports
 
 
 def test_private_node_is_empty_and_ends_with_the_block(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,11 +58,28 @@ def test_fixtures_keep_an_applications_tests_away_from_the_developers_node(tmp_p
     token = tmp_path / "token"
     token.write_text("open-sesame-0123456789")
     tests = Path(__file__).with_name("application_tests.py")
-    command = [sys.executable, "-m", "pytest", "--noconftest", "-pno:cacheprovider", "-pgossip.client.testing", tests]
     with running_node(f"--client-token-file={token}") as node, Client(node.url, 10, token.read_text()) as client:
         client.put("cart/real", "tea")
-        variables = {"GOSSIPCAR_URL": node.url, "GOSSIPCAR_TOKEN_FILE": str(token)}
-        environ = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
-        done = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=False)
+        printed = run_pytest(tests, GOSSIPCAR_URL=node.url, GOSSIPCAR_TOKEN_FILE=str(token))
         assert [*client.keys("cart/")] == ["cart/real"]
-        assert "= 5 passed" in done.stdout, done.stdout + done.stderr
+        assert "= 5 passed" in printed, printed
+
+
+def test_the_manuals_tests_pass_where_no_node_runs(tmp_path: Path) -> None:
+    blocks = re.findall(r"```python\n(.*?)```", text_of("reference/python#test-your-application"), re.DOTALL)
+    (configuration,) = re.findall(r"```python\n(.*?)```", text_of("use/flags#shared-configuration"), re.DOTALL)
+    tests = tmp_path / "test_application.py"
+    tests.write_text("\n".join([configuration, *(block for block in blocks if ">>>" not in block)]))
+    printed = run_pytest(tests, GOSSIPCAR_URL=f"http://127.0.0.1:{free_ports(1)[0]}")
+    assert "= 3 passed" in printed, printed
+    assert "Warning" not in printed, printed
+
+
+def run_pytest(tests: Path, **variables: str) -> str:
+    """Runs an application's tests with the fixtures, and with warnings as errors. Returns the output."""
+    options = ["--noconftest", "-pno:cacheprovider", "-pgossip.client.testing", "-ofilterwarnings=error"]
+    environ = {"PATH": os.environ["PATH"], "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
+    command = [sys.executable, "-m", "pytest", *options, tests]
+    done = subprocess.run(command, cwd=ROOT, env=environ, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr

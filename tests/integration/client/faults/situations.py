@@ -34,6 +34,17 @@ def full_map(pods):
 
 
 @contextmanager
+def short_outage(pods):
+    """Kills the first node, and starts it again after a second, while the calls of all cells wait for it."""
+    with ExitStack() as stack:
+        stack.enter_context(pods.killed(0))
+        restart = threading.Timer(1, stack.close)
+        restart.start()
+        yield
+        restart.join()
+
+
+@contextmanager
 def flood(pods):
     with Client(pods.nodes[0].url, 60) as client:
         for number in range(FLOOD_MESSAGES):
@@ -63,6 +74,7 @@ def shared_node(pods, processes=3):
 
 FAULTS = {
     "restart": lambda pods: pods.killed(0),
+    "retry_for": short_outage,
     "hung_peer": lambda pods: pods.hung(2),
     "shared_node": shared_node,
     "full_map": full_map,

@@ -74,6 +74,7 @@ class Row:
         returns, changes = self.returns, self.changes
         usual = {
             "restart": Cell(["NotReachable", returns], changes, during_and_after_fault),
+            "retry_for": Cell(returns, changes, during_fault),
             "hung_peer": Cell(returns, changes, waiting_for_both_peers),
             "full_map": Cell(returns, changes, during_fault),
             "timeout": Cell("NotReachable", changes, during_fault, is_certain=False),
@@ -172,8 +173,17 @@ ROWS = {
         full_map=FULL,
         large_input=Cell(("RequestRefused", 413), {}, lambda s: s.client.import_records(records(s, MANY))),
     ),
-    "stats": Row(lambda s: s.client.stats()["notReadyBecause"], ""),
-    "peers": Row(lambda s: len(s.client.peers()["peers"]), 2, hung_peer=Cell((1, 1), {}, scripts.notice_hung_peer)),
+    "stats": Row(
+        lambda s: s.client.stats()["notReadyBecause"],
+        "",
+        retry_for=Cell(True, {}, partial(during_fault, lambda s: "entries" in s.client.stats())),
+    ),
+    "peers": Row(
+        lambda s: len(s.client.peers()["peers"]),
+        2,
+        retry_for=Cell(True, {}, partial(during_fault, lambda s: "peers" in s.client.peers())),
+        hung_peer=Cell((1, 1), {}, scripts.notice_hung_peer),
+    ),
     "usage": Row(lambda s: s.client.usage()["maxValueBytes"], 1048576),
     "close": Row(lambda s: (s.client.close(), s.client.get(s.a)), (None, b"1")),
     "get_or_compute": Row(

@@ -61,7 +61,8 @@ def wrong_cells(pods, situation, package, version):
     with ExitStack() as stack, fault.stack:
         readers = [stack.enter_context(Client(node.url, 60)) for node in pods.nodes]
         for method, kind in cells:
-            client = connect(kind, pods.nodes[0], SHORT_SECONDS if situation == "timeout" else 60, package)
+            options = {"retry_for": 120} if situation == "retry_for" else {}
+            client = connect(kind, pods.nodes[0], SHORT_SECONDS if situation == "timeout" else 60, package, **options)
             prefix = f"{version}/{situation}/{method}/{kind}/"
             scenes[method, kind] = Scene(stack.enter_context(client), readers[1], prefix, fault)
         play_all({scenes[name]: cell.script for name, cell in cells.items()})
@@ -90,7 +91,7 @@ def test_each_method(pods, situation):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("situation", FAULTS)
+@pytest.mark.parametrize("situation", [situation for situation in FAULTS if situation != "retry_for"])
 @pytest.mark.parametrize("version", WRONG)
 def test_earlier_client_differs_only_where_it_was_wrong(pods, situation, version, tmp_path_factory):
     wrong = wrong_cells(pods, situation, import_client(check_out(version, tmp_path_factory)), version)

@@ -1,0 +1,112 @@
+"""`retry_for` repeats only what can't have been made, and ends in time. `faults/table.py` has real restarts."""
+
+import asyncio
+import pickle
+import time
+from datetime import timedelta
+
+import pytest
+
+from gossip.client import AsyncClient, Client, NotReachable, RequestRefused, connections
+from tests.support.fakes import TinyServer
+from tests.support.ports import free_ports
+from tests.support.scripted_node import response, scripted_node
+from tests.unit.client.calls import ETAG, FIRST, HEAD
+
+OK = response(200, b"1", ETAG)
+STARTING = response(503, b"this node is starting\n", "Retry-After: 1")
+DISCONNECT = b""
+
+WRITES = {
+    "put": lambda client: client.put("a", "1"),
+    "put if absent": lambda client: client.put("a", "1", if_none_match=True),
+    "add": lambda client: client.add("a"),
+    "take": lambda client: client.take("a"),
+}
+each_write = pytest.mark.parametrize("write", WRITES.values(), ids=WRITES)
+
+
+@each_write
+def test_write_that_the_node_has_refused_with_503_is_repeated(write):
+    with scripted_node([STARTING, OK]) as node, Client(node.url, retry_for=60) as client:
+        write(client)
+    assert len(node.lines) == 2
+
+
+@each_write
+@pytest.mark.parametrize(
+    ("answer", "error"),
+    [(DISCONNECT, NotReachable), (response(503, b"upstream reset"), RequestRefused), (response(504), RequestRefused)],
+    ids=["no response", "503 of a proxy", "504"],
+)
+def test_write_that_may_have_been_made_is_not_repeated(write, answer, error):
+    with scripted_node([answer], [OK]) as node, Client(node.url, retry_for=60) as client, pytest.raises(error):
+        write(client)
+    assert len(node.lines) == 1
+
+
+def test_reads_and_streams_are_repeated_without_a_response():
+    scripts = [DISCONNECT], [OK[:-1]], [OK], [DISCONNECT], [STARTING], [HEAD + FIRST]
+    with scripted_node(*scripts) as node, Client(node.url, retry_for=60) as client:
+        assert client.get("a") == b"1"
+        with client.watch("a") as events:
+            assert next(events).key == "a"
+
+
+def test_client_makes_one_attempt_by_default():
+    with scripted_node([STARTING, OK]) as node, Client(node.url) as client, pytest.raises(RequestRefused):
+        client.get("a")
+
+
+def test_attempts_end_within_the_time_with_the_last_error(process_clock, monkeypatch):
+    async def sleep(seconds):
+        process_clock.now += seconds
+
+    monkeypatch.setattr("gossip.client.client._sleep", sleep)
+    start = process_clock()
+    with scripted_node([STARTING] * 99) as node, pytest.raises(RequestRefused, match="this node is starting"):
+        Client(node.url, 60, retry_for=timedelta(seconds=15)).get("a")
+    assert 14.5 <= process_clock() - start <= 15
+
+
+def test_pickled_client_keeps_its_retries():
+    with scripted_node([STARTING, OK]) as node:
+        assert pickle.loads(pickle.dumps(Client(node.url, retry_for=60))).get("a") == b"1"
+
+
+def never_answer(connection):
+    while connection.recv(2**16):
+        pass
+
+
+def trickle(connection):
+    connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\n")
+    while True:
+        connection.sendall(b"x")
+        time.sleep(0.05)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+@pytest.mark.parametrize("serve", [never_answer, trickle])
+def test_retry_for_cuts_a_longer_timeout_off(kind, serve):
+    with TinyServer(serve) as server, pytest.raises(NotReachable, match="timed out"):  # noqa: PT012
+        result = kind(f"http://{server.address}", timeout=3600, retry_for=0.2).get("a")
+        asyncio.run(result)
+
+
+@pytest.mark.slow
+def test_client_without_a_url_looks_for_a_node_until_its_time_is_up(monkeypatch):
+    monkeypatch.delenv("GOSSIPCAR_URL", raising=False)
+    with scripted_node([DISCONNECT], [response(200, b"upTimeSecs=0\n")], [OK]) as node:
+        monkeypatch.setattr(connections, "DEFAULT_URLS", (node.url,))
+        assert Client(retry_for=60).add("a") == 1
+    monkeypatch.setattr(connections, "DEFAULT_URLS", (f"http://127.0.0.1:{free_ports(1)[0]}",))
+    with pytest.raises(NotReachable, match="no node answers"):
+        Client(retry_for=0.2).add("a")
+
+
+@pytest.mark.parametrize("seconds", [-1, float("nan"), timedelta(seconds=-1)])
+def test_invalid_retry_for_is_refused(seconds):
+    with pytest.raises(ValueError, match="retry_for is a positive number of seconds, or 0"):
+        Client(retry_for=seconds)
