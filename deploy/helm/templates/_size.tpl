@@ -25,9 +25,10 @@
 {{- define "gossipcar.resources" -}}
 {{- $mapBytes := include "gossipcar.mapBytes" . -}}
 {{- $mapMi := divf ($mapBytes | default 67108864) 1048576 -}}
-{{- /* An empty node with discovery by DNS takes 38 MiB, which only a small map's request doesn't cover. */ -}}
-{{- $request := printf "%dMi" (mulf 3 $mapMi | ceil | add (lt $mapMi 64.0 | ternary 38 0)) -}}
-{{- $limit := printf "%dMi" (mulf 6 $mapMi | ceil | add 64) -}}
+{{- /* A small map's factors leave too little for the empty node, and for the doctor and connections beside it. */ -}}
+{{- $isSmall := lt $mapMi 64.0 -}}
+{{- $request := printf "%dMi" (mulf 3 $mapMi | ceil | add (ternary 38 0 $isSmall)) -}}
+{{- $limit := printf "%dMi" (mulf 6 $mapMi | ceil | add (ternary 128 64 $isSmall)) -}}
 
 {{- $resources := (pick .Values.gossipcar "resources" | deepCopy).resources -}}
 {{- $requests := ($resources | default dict).requests | default dict -}}

@@ -17,7 +17,8 @@ DOCS = ROOT / "docs"
 README = ROOT / "README.md"
 TUTORIAL = DOCS / "start/tutorial.md"
 RUNBOOK = DOCS / "runbook.md"
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
+EXAMPLES = ROOT / "examples/README.md"
+PAGES = [*sorted(ROOT.glob("*.md")), EXAMPLES, *sorted(DOCS.rglob("*.md"))]
 
 _PARSER = MarkdownIt("commonmark").enable("table")
 _CONSOLE = re.compile(r"```console\n(.*?)```", re.DOTALL)

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from gossip.cli.main import COMMANDS
-from tests.packaging.docs.markdown import PAGES, README, TUTORIAL, Example, examples, examples_of
+from tests.packaging.docs.markdown import EXAMPLES, PAGES, README, TUTORIAL, Example, examples, examples_of
 from tests.support.nodes import ROOT
 
 OUTPUT_SECONDS = 30
@@ -172,6 +172,7 @@ def test_every_command_is_tested() -> None:
     shown = [example for page in PAGES for example in examples(page)]
     here = examples(TUTORIAL) + examples_of(*WITH_THE_TUTORIALS_NODES, *WITH_A_NODE_OF_THEIR_OWN)
     elsewhere = examples_of("internals/development", "use/moving-from-redis")  # .ci/run, and test_moving.py
+    elsewhere += examples(EXAMPLES)  # tests/packaging/examples
     assert count(shown, False) == count(examples(README) + here + elsewhere, False)
     in_test_kubectl = examples_of(
         *("runbook", "use/flags", "install/kustomize", "install/helm", "operate/sizing", "operate/upgrading"),

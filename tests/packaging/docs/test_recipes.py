@@ -7,6 +7,7 @@ import json
 import socket
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -139,12 +140,40 @@ def test_live_updates(language: str, folder: Path, nodes: list[RunningNode], oth
             assert received == texts
 
 
-def test_rate_limits(language: str, node: RunningNode, other_pod: Client) -> None:
-    with Application(language, node, "Rate limits") as application:
-        user = f"ann/{language}"
+def test_rate_limits(node: RunningNode, other_pod: Client) -> None:
+    with Application("js", node, "Rate limits") as application:
+        user = "ann/lee"
         assert [application.call("may_log_in", user) for _ in range(6)] == [True] * 5 + [False]
         assert application.call("may_log_in", "bob") is True
         wait_until(lambda: not other_pod.limit(f"login/{user}", max=5, per=60, cost=0))
+
+
+TOKEN_ENDPOINT = """
+PATIENCE = 1
+
+def request_token():
+    expires_at = time.time() + 4
+    time.sleep(0.3)
+    return {"access_token": expires_at, "expires_in": 4}
+
+def use_tokens(count):
+    "Returns the tokens, each of which is its expiry, with the time at which it was last returned."
+    tokens = {}
+    while len(tokens) < int(count):
+        token = access_token()
+        tokens[token] = time.time()
+        time.sleep(0.02)
+    return [*tokens.items()]
+"""
+
+
+def test_pods_share_access_tokens_and_get_no_expired_one(nodes: list[RunningNode], other_pod: Client) -> None:
+    rest = TOKEN_ENDPOINT + CALLS["python"]
+    first, second = (Application("python", node, "Share an access token", rest) for node in nodes)
+    with first, second, ThreadPoolExecutor(2) as threads:
+        uses = [use for pod in threads.map(lambda pod: pod.call("use_tokens", "3"), (first, second)) for use in pod]
+    assert [(expiry, returned_at) for expiry, returned_at in uses if returned_at >= expiry] == []
+    assert len(dict(uses)) < len(uses) == 6, "the pods share tokens"
 
 
 @pytest.mark.release  # the ordinary day does this in Python
@@ -153,16 +182,16 @@ def test_recipes_go_on_after_a_killed_sidecar(language: str, folder: Path) -> No
         "Presence": PRESENCE_SERVER[language],
         "Cache invalidation": CACHE_ACCESS[language],
         "Live updates": "",
-        "Rate limits": "",
     }
     with ExitStack() as stack:
         pods = Pods("--redis-port")
         stack.callback(pods.kill)
         other_pod = stack.enter_context(Client(pods.nodes[1].url, timeout=10))
-        presence, cache, updates, limits = (
+        presence, cache, updates = (
             stack.enter_context(Application(language, pods.nodes[0], title, rest + CALLS[language], folder))
             for title, rest in rests.items()
         )
+        limits = stack.enter_context(Application("js", pods.nodes[0], "Rate limits"))
         presence.visit()
         wait_until(lambda: presence.call("online") == ["ann"])
         cache.call("fill", "first")
@@ -197,6 +226,7 @@ def test_every_recipe_is_tested() -> None:
     elsewhere += ["Run a job in one pod"]  # in test_ordinary_day.py
     elsewhere += ["Keep a file up to date"]  # in test_file_recipe.py
     here = ["Shared configuration", "Presence", "Cache invalidation", "Live updates", "Rate limits"]
+    here += ["Share an access token"]
     assert sorted(titles) == sorted(elsewhere + here)
 
 

@@ -36,6 +36,9 @@ live_flags = client.follow("flags/")
 def watched_flag(name):
     return (live_flags.get(f"flags/{name}") or b"").decode()
 
+def may_log_in(user):
+    return bool(client.limit(f"login/{user}", max=5, per=60))
+
 def price(product, in_database):
     return cache.setdefault(product, in_database)
 
@@ -61,7 +64,7 @@ urlpatterns.append(path("call/<name>", call))
 def source_code(node, chat_port, presence_port):
     settings = "".join(documented_settings("Django", "python", "localhost:6379", node.redis_port))
     source = DJANGO.format(settings=settings) + code(INTRODUCTION, "python")
-    for title in ("Feature flags", "Presence", "Cache invalidation", "Rate limits"):
+    for title in ("Feature flags", "Presence", "Cache invalidation"):
         source += code(recipe(title), "python")
     source += IN_THREAD.format(source=for_test(code(recipe("Live updates"), "python"), chat_port))
     return for_test(source + OWN_CODE, presence_port) + SERVE

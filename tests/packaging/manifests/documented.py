@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from tests.packaging.docs.kubernetes_api import merge
-from tests.packaging.docs.markdown import README, text_of
+from tests.packaging.docs.markdown import EXAMPLES, README, text_of
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
 
@@ -43,6 +43,7 @@ TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
 (POD_MONITOR,) = _blocks("yaml", text_of("operate/monitoring"))
 (AUTOSCALER,) = _blocks("yaml", text_of("operate/keep-the-map"))
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
+GREETER = commands(EXAMPLES.read_text(), "greeter.yaml")
 
 
 def paste_block(workload: Document, name: str = "shop") -> list[Document]:

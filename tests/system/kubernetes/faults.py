@@ -1,6 +1,8 @@
-"""Faults of the cluster: a machine without power, and no DNS."""
+"""Faults of the cluster: a machine without power, a partition, and no DNS."""
 
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 
 def switch_dns(script: str, state: str) -> None:
@@ -16,3 +18,13 @@ def switch(script: str, state: str, machine: str) -> None:
 def switch_dns_cache(script: str, state: str) -> None:
     """Lets the cluster's DNS server cache its answers for 30 s (`on`), or ends that (`off`)."""
     subprocess.run([script, "cache", state], check=True, timeout=60)
+
+
+@contextmanager
+def partition(script: str, machine: str) -> Iterator[None]:
+    """During the block, the sidecars on a machine reach no others. Their probes still pass."""
+    subprocess.run([script, "cut", machine], check=True, timeout=60)
+    try:
+        yield
+    finally:
+        subprocess.run([script, "mend", machine], check=True, timeout=60)

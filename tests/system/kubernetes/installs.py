@@ -77,16 +77,18 @@ class Block(Install):
 class Chart(Install):
     """The release `live` of the chart of docs/install/helm.md."""
 
-    def __init__(self, application: Application, name: str, folder: Path) -> None:
+    def __init__(self, application: Application, name: str, folder: Path, *options: str) -> None:
+        """`options` are Helm's, such as `--set`."""
         super().__init__(application, f"live-{name}")
         container = HELM_TEMPLATE[HELM_TEMPLATE.index("- name: shop") : HELM_TEMPLATE.index("\n      volumes:")]
         template = HELM_TEMPLATE.replace(container, f"- {json.dumps({'name': 'app', **_APP})}")
         self._chart, self._tls_values = write_chart(folder / name, template, name=name), folder / "tls.yaml"
         self._tls_values.write_text(TLS_VALUES)
+        self._options = options
 
     def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
         """`waits` is WAIT_FOR_SUCCESSOR."""
-        options = [f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
+        options = [*self._options, f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []
         helm("upgrade", "--install", "live", self._chart, "-n", self._application.namespace, *options)

@@ -2,6 +2,7 @@
 # Starts Kubernetes with kind (https://kind.sigs.k8s.io), which needs a Docker engine. It has the same commands as
 # machines.sh, and is meant for computers that machines.sh doesn't support. We have never run it.
 # test_monitoring.py also needs a route from this computer to the pods, which this script doesn't add.
+# test_small_map.py needs cgroup v1.
 set -euo pipefail
 NAME=gossipcar
 KUBECONFIG=${KUBERNETES_FOLDER:-/tmp}/$NAME.kubeconfig
@@ -18,6 +19,7 @@ END
 load() { kind load image-archive --name $NAME "$1"; }
 off() { docker kill "$1"; }
 on() { docker start "$1"; }
+peer_port_rule() { docker exec "$2" iptables "$1" FORWARD -p tcp -m multiport --ports 46747 -j DROP; }
 dns() {
     local replicas=2 kubectl=(kubectl --kubeconfig "$KUBECONFIG" -n kube-system)
     [ "$1" = on ] || replicas=0
@@ -28,6 +30,8 @@ cache() { :; } # kind's DNS server keeps its own configuration
 down() { kind delete cluster --name $NAME --kubeconfig "$KUBECONFIG"; }
 
 case ${1:-} in
+    cut) peer_port_rule -I "$2" ;;
+    mend) peer_port_rule -D "$2" ;;
     up | load | off | on | dns | cache | down) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$0" ;;
 esac

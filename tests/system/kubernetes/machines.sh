@@ -5,6 +5,8 @@
 #     machines.sh load FILE     load an archive of `docker save` into all machines
 #     machines.sh off NAME      cut the power of a machine
 #     machines.sh on NAME       start it again
+#     machines.sh cut NAME      drop the peer port's traffic from and to a machine's pods
+#     machines.sh mend NAME     let it pass again
 #     machines.sh dns off|on    freeze the DNS server, so that lookups time out, or let it continue
 #     machines.sh cache on|off  let the DNS server cache answers for 30 s, or end that
 #     machines.sh down          stop everything
@@ -254,7 +256,13 @@ down() {
     rm -rf "$FOLDER"/{m[1-9],etcd,pid,log,certs,kubeconfig,Corefile}
 }
 
+peer_port_rule() { # peer_port_rule -I|-D NAME
+    nsenter -t "$(cat "$FOLDER/$2/pid")" -n iptables "$1" FORWARD -p tcp -m multiport --ports 46747 -j DROP
+}
+
 case ${1:-} in
+    cut) peer_port_rule -I "$2" ;;
+    mend) peer_port_rule -D "$2" ;;
     up | load | off | on | dns | cache | down | _control_plane | _power | _machine) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$SELF" ;;
 esac
