@@ -32,6 +32,13 @@ def remove_annotations(module: ast.Module) -> None:
             module.body[index] = ast.copy_location(ast.Assign([statement.target], statement.value), statement)
 
 
+def remove_columns(module: ast.Module) -> None:
+    """Marks all columns as unknown. The compiler then stores one location for all instructions of a line."""
+    for node in ast.walk(module):
+        if isinstance(node, ast.expr | ast.stmt):
+            node.col_offset = node.end_col_offset = -1
+
+
 def main(package: Path) -> None:
     for script in (package / "page").glob("*.js"):
         script.write_bytes(_COMMENT_LINES.sub(b"", script.read_bytes()))
@@ -39,6 +46,7 @@ def main(package: Path) -> None:
         if not (source.is_relative_to(package / "client") or source == package / "cli" / "leash.py"):
             module = ast.parse(source.read_bytes(), source)
             remove_annotations(module)
+            remove_columns(module)
             source.with_suffix(".pyc").write_bytes(_HEADER + marshal.dumps(compile(module, source, "exec", optimize=2)))
             source.unlink()
 
