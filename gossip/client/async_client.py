@@ -7,7 +7,7 @@ import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from .background import Callback, EventStream, MirroredKeys
 from .client import run
@@ -142,20 +142,26 @@ class PerLoop(PerProcess[T]):
         return [value for (process, _), value in self._values.copy().items() if process == os.getpid()]
 
 
-class _Semaphore(asyncio.Semaphore):
+class _Semaphore:
     """A semaphore whose `acquire` lets other tasks run before it returns.
 
     Starting the other tasks of a large `gather` can take seconds, which must not count towards a request's timeout.
     """
 
-    async def acquire(self) -> Literal[True]:
-        await super().acquire()
+    def __init__(self, count: int) -> None:
+        self._semaphore = asyncio.Semaphore(count)
+
+    async def acquire(self, seconds: float | None) -> None:
+        acquiring = self._semaphore.acquire()
+        await (acquiring if seconds is None else within(seconds, acquiring))
         try:
             await asyncio.sleep(0)
         except asyncio.CancelledError:
             self.release()
             raise
-        return True
+
+    def release(self) -> None:
+        self._semaphore.release()
 
 
 class AsyncClient(ComputingOperations):
@@ -178,8 +184,8 @@ class AsyncClient(ComputingOperations):
         `timeout` is per request. `token` is the bearer token, if the node requires one. `on_warning(text)` gets each
         warning, such as the node's about a request; without it, the logger `gossip.client` gets each once.
 
-        With `retry_for`, a request waits up to that long for a node that restarts. A write that the node may have made
-        is not repeated.
+        With `retry_for`, a request waits up to that long for a node that restarts. It repeats no write that the node
+        may have made.
         """
         super().__init__(
             Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning, retry_for)
@@ -215,7 +221,7 @@ class AsyncClient(ComputingOperations):
         """Yields to an `async with` block a read-only dict of the keys with `prefix`, kept up to date by a task.
 
         `callback(key, value)` is called for each key of the initial load and for each change, with None for a removed
-        key. With `optional`, the block neither waits nor fails if no node answers: the dict stays empty until one does.
+        key. With `optional`, the start makes one attempt, and if no node answers, the dict stays empty until one does.
         """
         async with aclosing(_TaskStream(self._connections, target("/watch", prefix=prefix))) as watch:
             keys = MirroredKeys(asyncio.run, watch, prefix, partial(_call_in_task, callback) if callback else None)

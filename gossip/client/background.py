@@ -129,7 +129,7 @@ class EventStream:
                 self._disconnect()
 
     async def connect(self, *, retry: bool = True) -> None:
-        """Starts or resumes the stream. `retry` says whether the client's `retry_for` applies.
+        """Starts or resumes the stream. Without `retry`, a request has only one attempt.
 
         Raises NotReachable or RequestRefused.
         """

@@ -123,8 +123,8 @@ class Client(Closing):
         per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each warning,
         such as the node's about a request; without it, the logger `gossip.client` gets each text once.
 
-        With `retry_for`, a request waits up to that long for a node that restarts. A write that the node may have made
-        is not repeated.
+        With `retry_for`, a request waits up to that long for a node that restarts. It repeats no write that the node
+        may have made.
         """
         refuse_coroutine_function(on_warning)
         self._connections = Connections(
@@ -163,6 +163,7 @@ class Client(Closing):
     @_described_as(ComputingOperations.get_or_compute)
     def get_or_compute(self, key: str, compute: Compute, *, ttl: Ttl, patience: Duration = 30.0) -> bytes:
         refuse_coroutine_function(compute)
+        refuse_coroutine_function(ttl)
         return run(self._operations.get_or_compute(key, compute, ttl=ttl, patience=patience))
 
     def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> "Kept":
@@ -179,7 +180,7 @@ class Client(Closing):
         Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
         for each change; the value is None if the key was deleted or has expired.
 
-        With `optional`, the call neither waits nor fails if no node answers: the dict stays empty until one does.
+        With `optional`, the call makes one attempt, and if no node answers, the dict stays empty until one does.
         """
         refuse_coroutine_function(callback)
         return Mirror(Watch(self._connections, target("/watch", prefix=prefix)), prefix, callback, optional)
@@ -403,7 +404,7 @@ class _Semaphore:
         self._waiting: deque[threading.Event] = deque()
         self._lock = threading.RLock()
 
-    async def acquire(self) -> None:
+    async def acquire(self, seconds: float | None) -> None:
         with self._lock:
             if self._free > 0:
                 self._free -= 1
@@ -411,8 +412,9 @@ class _Semaphore:
             turn = threading.Event()
             self._waiting.append(turn)
         try:
-            turn.wait()
-        except BaseException:  # such as KeyboardInterrupt, or gevent's Timeout
+            if not turn.wait(seconds):
+                raise TimeoutError("timed out")
+        except BaseException:  # also KeyboardInterrupt, or gevent's Timeout
             with self._lock:
                 if turn.is_set():
                     self.release()

@@ -26,7 +26,7 @@ from .operations import Operations, key_path
 from .results import ConditionFailed, GossipcarError, NotConfirmed, NotReachable, RequestRefused, Written, encode_value
 
 Compute = Callable[[], bytes | str | Awaitable[bytes | str]]
-Ttl = Duration | Callable[[bytes], Duration]
+Ttl = Duration | Callable[[bytes], Duration | Awaitable[Duration]]
 """For how long a computed value is fresh, or a function that gets the value and returns that duration."""
 
 _CLAIM = "claim/"
@@ -112,7 +112,8 @@ class ComputingOperations(Operations):
             return cached.value
         computed = compute()
         value = encode_value(await computed if isawaitable(computed) else computed)
-        fresh_seconds = to_seconds(ttl(value) if callable(ttl) else ttl)
+        fresh_for = ttl(value) if callable(ttl) else ttl
+        fresh_seconds = to_seconds(await fresh_for if isawaitable(fresh_for) else fresh_for)
         try:
             await _swap(self, key, value, fresh_seconds + patience, old=cached)
         except ConditionFailed:

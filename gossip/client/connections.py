@@ -8,7 +8,7 @@ Invariants:
 - Two queues: writes that wait for acks have their own turns and connections, so a hung peer delays no other request.
 - One resend: an idempotent request that fails on a reused connection is sent once more on a new connection, because
   nodes close idle connections. Further attempts need `retry_for` (`retries.py`).
-- Retries keep their turn: so a request waits for its turn only behind requests that have begun earlier.
+- Retries keep their turn: so however many requests wait for a node that is down, only a few try to connect.
 - No token leak: without a URL, the client sends its token only to a program that has answered like a node.
 - Liveness probe: without an explicit timeout, a request to a hung node fails after one second. A bootstrapping node
   holds requests for longer, so after half a second without a response, the client probes `/stats`, and keeps waiting if
@@ -86,9 +86,10 @@ class Connections:
             if not timeout > 0:
                 raise ValueError(f"a timeout is a positive number of seconds, not {timeout}")
             timeout = min(timeout, MAX_TIMEOUT_SECONDS)
-        self._retry_seconds = to_seconds(retry_for)
-        if not self._retry_seconds >= 0:
-            raise ValueError(f"retry_for is a positive number of seconds, or 0 for no retries, not {retry_for}")
+        retry_seconds = to_seconds(retry_for)
+        if not (isinstance(retry_seconds, int | float) and retry_seconds >= 0):
+            raise ValueError(f"retry_for is a positive number of seconds, or 0 for no retries, not {retry_for!r}")
+        self._retry_seconds = min(retry_seconds, MAX_TIMEOUT_SECONDS)
         self._arguments = connect, sleep, semaphore, url, timeout, token, per_owner, on_warning, retry_for
         self._on_warning = on_warning or log_once
         self._connect = connect
@@ -131,15 +132,15 @@ class Connections:
         return Connections(*self._arguments)
 
     async def send(self, request: HttpRequest, *, retry: bool = True) -> HttpResponse:
-        """Sends a request and returns its response. `retry` says whether the client's `retry_for` applies.
+        """Sends a request and returns its response. Without `retry`, a request has only one attempt.
 
         Raises NotReachable if no node answers, and RequestRefused for an error status.
         """
         queue = self._local_queue if request.ack_seconds is None else self._ack_queue
-        retries = Retries(self.sleep, self._retry_seconds if retry else 0)
+        retries = Retries(self.sleep, self._retry_seconds, retry)
         request = request._replace(deadline=retries.deadline + (request.ack_seconds or 0.0))
         try:
-            response = await queue.get().run(partial(self._send_with_retries, request, retries))
+            response = await queue.get().run(partial(self._send_with_retries, request, retries), retries.deadline)
         except OSError as error:
             raise self._not_reachable(error) from error
         await self._report_warnings(response.headers)
@@ -184,9 +185,9 @@ class Connections:
     async def open_stream(self, request: HttpRequest, *, retry: bool) -> tuple[Connection, AsyncIterator[bytes]]:
         """Sends a read on a dedicated connection. Returns the connection, and an iterator over the body's chunks.
 
-        `retry` says whether the client's `retry_for` applies. Raises NotReachable or RequestRefused.
+        Without `retry`, a request has only one attempt. Raises NotReachable or RequestRefused.
         """
-        retries = Retries(self.sleep, self._retry_seconds if retry else 0)
+        retries = Retries(self.sleep, self._retry_seconds, retry)
         while True:
             try:
                 return await self._open_stream_once(request._replace(deadline=retries.deadline))

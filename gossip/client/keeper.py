@@ -133,7 +133,7 @@ class Keeper(ABC):
             if not self._keys:
                 self._wake()
         with suppress(GossipcarError):
-            await self._operations.delete(kept.key, if_match=kept.etag)
+            await Operations(self._connections, retry=False).delete(kept.key, if_match=kept.etag)
 
     async def run(self) -> None:
         """Renews keys when they are due, until no key is left."""

@@ -54,7 +54,7 @@ class Operations:
     """The map operations of `Client` and `AsyncClient`. The examples are for `Client`; otherwise, add `await`."""
 
     def __init__(self, connections: Connections, *, retry: bool = True) -> None:
-        """`retry` says whether the client's `retry_for` applies."""
+        """Without `retry`, a request has only one attempt."""
         self._connections = connections
         self._retry = retry
 
@@ -162,7 +162,8 @@ class Operations:
         """
         if not values:
             return ManyWritten(created=0, overwritten=0, confirmed=None)
-        options = _without_none({"ttl": None if ttl is None else float(to_seconds(ttl)), "contentType": content_type})
+        seconds = None if ttl is None else to_seconds(ttl)
+        options = _without_none({"ttl": seconds and float(seconds), "contentType": content_type})
         items = {_check_key(key): {**value_to_json(value), **options} for key, value in values.items()}
         body, headers = json.dumps(items, ensure_ascii=False).encode(), {"Content-Type": _JSON}
         response = await self._request("POST", "/map", body, headers, wait=wait, timeout=wait_timeout)

@@ -2,9 +2,12 @@
 
 Invariants:
 - Bounded: a request runs only during its *turn*, of which a queue has a fixed number. Its timeouts start then.
-- No pile-up: if the node hangs, the waiting requests fail with the running ones, instead of timing out in turn.
+- No pile-up: if the node hangs, the waiting requests fail with the running ones, instead of timing out in turn. A
+  request with a deadline waits until then instead.
 """
 
+import math
+import time
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
@@ -22,7 +25,8 @@ processes of a pod share the node's connections, 512 by default, which is enough
 class Semaphore(Protocol):
     """A semaphore that serves its waiters in order, with a blocking and an asyncio implementation."""
 
-    async def acquire(self) -> object: ...
+    async def acquire(self, seconds: float | None) -> None:
+        """Takes a turn. Raises TimeoutError if none becomes free within `seconds`; None means no limit."""
 
     def release(self) -> None: ...
 
@@ -38,15 +42,16 @@ class RequestQueue:
         self._hangs = 0
         """The number of requests that have timed out while no other request got a response."""
 
-    async def run(self, send: Callable[[Pool], Awaitable[T]]) -> T:
+    async def run(self, send: Callable[[Pool], Awaitable[T]], deadline: float) -> T:
         """Waits for a turn, and returns the result of `send`.
 
-        Raises TimeoutError, without calling `send`, if the node was found to hang during the wait.
+        Raises TimeoutError, without calling `send`, if the wait reaches `deadline`, in monotonic seconds. With an
+        infinite deadline, it does so if the node was found to hang during the wait.
         """
-        hangs = self._hangs
-        await self._turns.acquire()
+        hangs, has_deadline = self._hangs, deadline < math.inf
+        await self._turns.acquire(deadline - time.monotonic() if has_deadline else None)
         try:
-            if self._hangs != hangs:
+            if (time.monotonic() >= deadline) if has_deadline else (self._hangs != hangs):
                 raise TimeoutError("timed out")
             return await self._run_now(send)
         finally:

@@ -2,8 +2,9 @@
 
 Invariants:
 - At most once: a request is repeated only if it is a read, if it got no connection, or if the node has refused it
-  with 503, which writes nothing. A write whose response is missing may have been made.
-- Bounded: the attempts of a request, with their timeouts, end within `retry_for`.
+  with 503, which writes nothing. A write whose response is missing may have been made. The one resend of
+  `connections.py` is apart from this option.
+- Bounded: a request's wait for its turn, and its attempts with their timeouts, end within `retry_for`.
 """
 
 import math
@@ -17,18 +18,18 @@ _BACKOFF_SECONDS = (0.02, 0.05, 0.1, 0.25)
 class Retries:
     """The time and the backoff of one request's attempts."""
 
-    def __init__(self, sleep: Callable[[float], Awaitable[object]], seconds: float) -> None:
-        """The `seconds` begin now. With 0, the request has one attempt, and no deadline."""
+    def __init__(self, sleep: Callable[[float], Awaitable[object]], seconds: float, retry: bool) -> None:
+        """The `seconds` begin now, and 0 means no deadline. With 0 or without `retry`, the request has one attempt."""
         self._sleep = sleep
-        self._end = time.monotonic() + seconds
+        self._may_repeat = retry and seconds > 0
         self._backoff = iter(_BACKOFF_SECONDS)
-        self.deadline = self._end if seconds else math.inf
+        self.deadline = time.monotonic() + seconds if seconds else math.inf
         """When the running attempt is cut off, in monotonic seconds."""
 
     async def back_off(self) -> bool:
         """Waits for the next attempt. Returns False, without waiting, if too little time would be left for it."""
         seconds = next(self._backoff, _BACKOFF_SECONDS[-1])
-        if time.monotonic() + 2 * seconds > self._end:
+        if not self._may_repeat or time.monotonic() + 2 * seconds > self.deadline:
             return False
         await self._sleep(seconds)
         return True

@@ -1,5 +1,6 @@
 """The client against real nodes. The examples in its docstrings and in the docs come first."""
 
+import asyncio
 import doctest
 import functools
 import re
@@ -15,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 import requests
 
-from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused, connections, keeper
+from gossip.client import AsyncClient, Client, NotConfirmed, NotReachable, RequestRefused, connections, keeper
 from gossip.client.operations import Operations
 from tests.integration.client.faults.clients import KINDS, connect, stop_event_loop
 from tests.integration.client.nodes import copying_node, stop
@@ -246,6 +247,17 @@ def test_durations_may_be_timedeltas(node: RunningNode) -> None:
         assert client.limit("durations", max=5, per=hour).headers["RateLimit-Policy"] == '"default";q=5;w=3600'
         with pytest.raises(RequestRefused, match="ttl"):
             client.put_many({"durations/many": "1"}, ttl=timedelta(0))
+
+
+def test_async_client_awaits_the_function_for_a_ttl(node: RunningNode, client: Client) -> None:
+    async def ttl(value: bytes) -> int:
+        return int(value)
+
+    assert asyncio.run(AsyncClient(node.url, 60).get_or_compute("awaited", lambda: "70", ttl=ttl)) == b"70"
+    entry = client.entry("awaited")
+    assert round((entry.expiry - entry.stamp) / 1e7) == 10
+    with pytest.raises(TypeError, match="use AsyncClient"):
+        client.get_or_compute("refused", lambda: "70", ttl=ttl)
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -2,13 +2,18 @@
 
 import asyncio
 import pickle
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
 from gossip.client import AsyncClient, Client, NotReachable, RequestRefused, connections
+from tests.integration.client.faults.clients import KINDS, connect, stop_event_loop
 from tests.support.fakes import TinyServer
+from tests.support.nodes import wait_until
 from tests.support.ports import free_ports
 from tests.support.scripted_node import response, scripted_node
 from tests.unit.client.calls import ETAG, FIRST, HEAD
@@ -106,7 +111,57 @@ def test_client_without_a_url_looks_for_a_node_until_its_time_is_up(monkeypatch)
         Client(retry_for=0.2).add("a")
 
 
-@pytest.mark.parametrize("seconds", [-1, float("nan"), timedelta(seconds=-1)])
+@pytest.mark.parametrize("seconds", [-1, float("nan"), timedelta(seconds=-1), None, "15"])
 def test_invalid_retry_for_is_refused(seconds):
     with pytest.raises(ValueError, match="retry_for is a positive number of seconds, or 0"):
         Client(retry_for=seconds)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+def test_request_waits_for_its_turn_until_its_own_deadline(kind, monkeypatch):
+    """A write with a long `wait_timeout` has the only turn."""
+    monkeypatch.setattr(connections, "ACK_TURNS", 1)
+    requests, has_ended = [], threading.Event()
+
+    def answer_at_the_end(connection):
+        requests.append(connection.recv(2**16))
+        has_ended.wait(60)
+        connection.sendall(OK)
+
+    with TinyServer(answer_at_the_end) as server, ThreadPoolExecutor(1) as thread:
+        with connect(kind, SimpleNamespace(url=f"http://{server.address}"), retry_for=0.5) as client:
+            first = thread.submit(client.add, "a", wait=1, wait_timeout=30)
+            wait_until(lambda: requests)
+            with pytest.raises(NotReachable, match="timed out"):
+                client.add("b", wait=1, wait_timeout=0.1)
+            has_ended.set()
+            assert (first.result(), len(requests)) == (1, 1)
+        stop_event_loop()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+def test_request_keeps_waiting_for_its_turn_when_another_has_timed_out(kind, monkeypatch):
+    monkeypatch.setattr(connections, "LOCAL_TURNS", 1)
+    requests = []
+
+    def ignore_writes(connection):
+        while request := connection.recv(2**16):
+            requests.append(request)
+            if request.startswith(b"GET"):
+                connection.sendall(OK)
+
+    with TinyServer(ignore_writes) as server, ThreadPoolExecutor(1) as thread:
+        with connect(kind, SimpleNamespace(url=f"http://{server.address}"), 0.5, retry_for=60) as client:
+            write = thread.submit(client.add, "a")
+            wait_until(lambda: requests)
+            assert client.get("a") == b"1"
+            assert isinstance(write.exception(), NotReachable)
+        stop_event_loop()
+
+
+def test_end_of_keep_doesnt_wait_for_the_node():
+    with scripted_node([OK, STARTING, OK]) as node, Client(node.url, retry_for=60) as client:
+        client.keep("a", "1", ttl=60).close()
+    assert [line.split()[0] for line in node.lines] == ["PUT", "DELETE"]
