@@ -47,7 +47,7 @@ func hello(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err == nil {
-		_, err = call("PUT", "/map", url.Values{"k": {"online/" + user}, "ttl": {"60"}}, nil, "")
+		_, err = call("PUT", keyPath("online/"+user), url.Values{"ttl": {"60"}}, nil, "")
 	}
 	if err != nil {
 		log.Print("sidecar: ", err) // neither the limit nor presence is worth a failed request
@@ -63,13 +63,6 @@ func whoIsOnline(w http.ResponseWriter, _ *http.Request) {
 	}
 }
 
-func env(name, fallback string) string {
-	if value := os.Getenv(name); value != "" {
-		return value
-	}
-	return fallback
-}
-
 // The rest of this file talks to the sidecar, and suits any application.
 
 const (
@@ -83,26 +76,36 @@ var (
 	client  = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
 )
 
+func env(name, fallback string) string {
+	if value := os.Getenv(name); value != "" {
+		return value
+	}
+	return fallback
+}
+
+// keyPath returns the path at which you PUT, GET and DELETE the value of a key. Other routes take the key as "k" in the
+// query. Don't use QueryEscape here: it writes a space as "+", which is a plus in a path.
+func keyPath(key string) string {
+	return "/map/" + url.PathEscape(key)
+}
+
 type reply struct {
 	status int
 	header http.Header
 	body   string
 }
 
-// call returns the sidecar's reply to a request. The statuses 404 (no value), 412 (a condition has failed) and 429
-// (over the limit) are replies; other failures are errors.
+// call returns the sidecar's reply to a request. The statuses 202 (stored, but unacked), 404 (no value),
+// 412 (a condition has failed) and 429 (over the limit) are replies; other failures are errors. For example:
 //
-// Put keys into the query, as "k". In a path, as in call("GET", "/map/"+url.PathEscape(key), nil, nil, ""), they need
-// PathEscape, because QueryEscape writes a space as "+", which is a plus there.
+//	call("GET", keyPath("colour"), nil, nil, "")
+//	call("PUT", keyPath("winner"), url.Values{"wait": {"all"}}, http.Header{"If-None-Match": {"*"}}, "ann")
 func call(method, path string, query url.Values, header http.Header, body string) (reply, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), retryFor)
 	defer cancel()
 	for {
 		got, err := attempt(ctx, method, sidecar+path+"?"+query.Encode(), header, body)
-		// A write that got no response may have been made, so it is repeated only if it got no connection.
-		var netErr *net.OpError
-		isUnsent := errors.As(err, &netErr) && netErr.Op == "dial"
-		if !(got.status == http.StatusServiceUnavailable || isUnsent || (got.status == 0 && method == "GET")) {
+		if err == nil || !mayRepeat(method, got, err) {
 			return got, err
 		}
 		select {
@@ -111,6 +114,16 @@ func call(method, path string, query url.Values, header http.Header, body string
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
+}
+
+// mayRepeat returns whether a failed request may succeed later, and can't have changed the map.
+func mayRepeat(method string, got reply, err error) bool {
+	if hasResponse := got.status != 0; hasResponse {
+		return got.status == http.StatusServiceUnavailable // the sidecar is starting or stopping
+	}
+	// A write without a response may have been made, unless it got no connection.
+	var netErr *net.OpError
+	return method == "GET" || (errors.As(err, &netErr) && netErr.Op == "dial")
 }
 
 func attempt(ctx context.Context, method, target string, header http.Header, body string) (reply, error) {

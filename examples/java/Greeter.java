@@ -60,7 +60,7 @@ public class Greeter {
                 respond(exchange, 429, "too many requests\n");
                 return;
             }
-            Sidecar.call("PUT", "/map?ttl=60&k=" + Sidecar.encode("online/" + user), "");
+            Sidecar.call("PUT", "/map/" + Sidecar.encode("online/" + user) + "?ttl=60", "");
         } catch (IOException | InterruptedException error) {
             System.err.println("sidecar: " + error); // neither the limit nor presence is worth a failed request
         }
@@ -98,8 +98,13 @@ class Sidecar {
     }
 
     /**
-     * Returns the sidecar's response to a request. The statuses 404 (no value), 412 (a condition has failed) and 429
-     * (over the limit) are responses; other failures throw. {@code headers} are names and values in turn.
+     * Returns the sidecar's response to a request. The statuses 202 (stored, but unacked), 404 (no value), 412 (a
+     * condition has failed) and 429 (over the limit) are responses; other failures throw. For example:
+     *
+     * <pre>
+     * call("GET", "/map/" + encode("colour"), "")
+     * call("PUT", "/map/" + encode("winner") + "?wait=all", "ann", "If-None-Match", "*")
+     * </pre>
      */
     static HttpResponse<String> call(String method, String target, String body, String... headers)
             throws IOException, InterruptedException {

@@ -46,7 +46,7 @@ class Limit(Enum):
     UNION_MEMBERS = "the members of a union", "read the sets one by one"
     REPLY_BYTES = "the size of a reply", "read fewer keys in each command"
     FLAGS_BYTES = "the size of all feature flags", "delete unused flags, or read the flags one by one"
-    RATE_LIMITS = "the entries that leave room for new rate limits", "delete keys, or raise MAX_STORE_BYTES"
+    RATE_LIMITS = "unevictable keys, which can block new rate limits", "delete keys, or raise MAX_STORE_BYTES"
     MESSAGE_BYTES = "the size of a pub/sub message", "send less, or raise MAX_VALUE_BYTES and MAX_STORE_BYTES"
     PUBSUB_BUFFER = "the pub/sub messages per second", "publish less, or raise MAX_STORE_BYTES on all nodes"
     SUBSCRIPTIONS = "the subscriptions of a client", "spread the channels over several clients"

@@ -149,7 +149,7 @@ def test_rate_limits(node: RunningNode, other_pod: Client) -> None:
 
 
 TOKEN_ENDPOINT = """
-PATIENCE = 1
+PATIENCE = 2
 
 def request_token():
     expires_at = time.time() + 4

@@ -83,7 +83,8 @@ def test_memcached_commands() -> None:
 
 
 def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
-    (_, _, *requests_by_size), (_, _, *limits_by_size) = tables(DOCS / "operate/sizing.md", "Requests and limits")[0]
+    rows = tables(DOCS / "operate/sizing.md", "Requests and limits")[0]
+    requests_by_size, limits_by_size = (row[-3:] for row in rows)  # it advises no small map
     columns = zip((64, 128, 256), requests_by_size, limits_by_size, strict=True)
     for mebibytes, request, limit in columns:
         (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
