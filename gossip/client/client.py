@@ -96,8 +96,8 @@ class Client(Closing):
 
     Keys are text. Values are bytes; text is stored as UTF-8. Each call raises NotReachable if no node answers within
     `timeout` seconds, and RequestRefused if the node refuses the request. Without a `timeout`, a call to a hung node
-    fails after 1 s, and a call to a responsive node that is still bootstrapping waits up to 5 s. A
-    duration is a number of seconds, or a `timedelta`.
+    fails after 1 s, and a call to a responsive node that is still bootstrapping waits up to 5 s. A duration is a
+    number of seconds, or a `timedelta`.
 
     Threads and forked processes may share a client. It can be pickled.
 

@@ -8,7 +8,7 @@ Invariants:
 - Two queues: writes that wait for acks have their own turns and connections, so a hung peer delays no other request.
 - One resend: an idempotent request that fails on a reused connection is sent once more on a new connection, because
   nodes close idle connections. Further attempts need `retry_for` (`retries.py`).
-- Retries keep their turn: so however many requests wait for a node that is down, only a few try to connect.
+- Retries keep their turn: however many requests wait for a node that is down, only a few try to connect.
 - No token leak: without a URL, the client sends its token only to a program that has answered like a node.
 - Liveness probe: without an explicit timeout, a request to a hung node fails after one second. A bootstrapping node
   holds requests for longer, so after half a second without a response, the client probes `/stats`, and keeps waiting if

@@ -157,8 +157,8 @@ class Operations:
     ) -> ManyWritten:
         """Writes up to 1,000 values: all of them, or none if the node refuses.
 
-        `ttl` and `content_type` apply to each value. With `wait` (a number of peers, `"majority"` or
-        `"all"`), the call waits up to `wait_timeout` seconds for their acks.
+        `ttl` and `content_type` apply to each value. With `wait` (a number of peers, `"majority"` or `"all"`), the
+        call waits up to `wait_timeout` seconds for their acks.
         """
         if not values:
             return ManyWritten(created=0, overwritten=0, confirmed=None)

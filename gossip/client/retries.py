@@ -2,8 +2,8 @@
 
 Invariants:
 - At most once: a request is repeated only if it is a read, if it got no connection, or if the node has refused it
-  with 503, which writes nothing. A write whose response is missing may have been made. The one resend of
-  `connections.py` is apart from this option.
+  with 503, which writes nothing. A write whose response is missing may have been made. Only the one resend of
+  `connections.py`, which needs no option, can make an idempotent write twice.
 - Bounded: a request's wait for its turn, and its attempts with their timeouts, end within `retry_for`.
 """
 
