@@ -1,7 +1,7 @@
 """Runs a command beside three local nodes, of which the first is its sidecar: python3 examples/run.py COMMAND...
 
-The command gets the sidecar's address in GOSSIPCAR_URL, and its own port in PORT. That is 8000, unless you set PORT,
-and the nodes take the next three ports. Enter restarts the sidecar, and Ctrl-C stops everything.
+The command gets the sidecar's address in GOSSIPCAR_URL, and its own port in PORT. PORT defaults to 8000, and the
+nodes take the next three ports. Enter restarts the sidecar, and Ctrl-C stops everything.
 """
 
 import os

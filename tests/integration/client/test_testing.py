@@ -69,7 +69,8 @@ def test_the_manuals_tests_pass_where_no_node_runs(tmp_path: Path) -> None:
     blocks = re.findall(r"```python\n(.*?)```", text_of("reference/python#test-your-application"), re.DOTALL)
     (configuration,) = re.findall(r"```python\n(.*?)```", text_of("use/flags#shared-configuration"), re.DOTALL)
     tests = tmp_path / "test_application.py"
-    tests.write_text("\n".join([configuration, *(block for block in blocks if ">>>" not in block)]))
+    tests.write_text(blocks[0])
+    (tmp_path / "shop.py").write_text(configuration)
     printed = run_pytest(tests, GOSSIPCAR_URL=f"http://127.0.0.1:{free_ports(1)[0]}")
     assert "= 3 passed" in printed, printed
     assert "Warning" not in printed, printed
