@@ -128,6 +128,7 @@ ROWS = {
         lambda s: s.client.put_many({s.a: "3", s.new: "3"}, **s.wait),
         (1, 1, None),
         {"a": b"3", "new": b"3"},
+        retry_for=Cell((ANY, ANY, None), {"a": b"3", "new": b"3"}),  # a node without the map counts both as created
         hung_peer=unacked((1, 1, ANY), {"a": b"3", "new": b"3"}),
         full_map=FULL,
         large_input=Cell(("RequestRefused", 413), {}, lambda s: s.client.put_many({s.prefix + k: "" for k in MANY})),
