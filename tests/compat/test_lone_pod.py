@@ -147,7 +147,7 @@ def test_each_successor_of_a_lone_pod_copies_the_map_once(pods):
         pod = successor
 
 
-@pytest.mark.ordinary_cases("new-new", "0.11-new")
+@pytest.mark.ordinary_cases("0.11-new")
 @pytest.mark.parametrize(("cut_off", "other"), [("new", "new"), ("0.11", "new"), ("new", "0.11")])
 def test_paused_pod_brings_no_deleted_key_back(pods, cut_off, other):
     paused, active = pods.start(0, cut_off), pods.start(1, other)

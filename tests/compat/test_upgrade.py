@@ -296,6 +296,7 @@ def test_stopping_node_hands_over_to_the_old_node(chain: Chain) -> None:
     assert f'msg="handed over" peer=127.0.0.1:{chain.old.peer_port} ' in chain.left.log
 
 
+@pytest.mark.release
 def test_groups_and_nodes_of_0_6_0_take_turns_and_their_counters_add_up(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
@@ -319,6 +320,7 @@ def test_groups_and_nodes_of_0_6_0_take_turns_and_their_counters_add_up(
         wait_until(lambda: [*map(total, nodes)] == [b"450"] * 3, what="the sum at each node")
 
 
+@pytest.mark.release
 def test_counters_that_grew_under_an_earlier_release_shrink_after_the_update_and_survive_a_rollback(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
@@ -423,6 +425,7 @@ def test_hashes_and_sets_survive_a_rollback_with_ttl_changes_and_an_update(
         assert ask(node, "FLUSHDB", "DBSIZE") == ["+OK", 0]
 
 
+@pytest.mark.release
 def test_open_cluster_of_0_5_0_gets_a_secret_and_gives_it_up_without_loss(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

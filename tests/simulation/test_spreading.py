@@ -19,6 +19,7 @@ SEEDS = {10: 20, 100: 8}
 """The number of simulation runs, by number of nodes."""
 
 
+@pytest.mark.ordinary_cases("10")
 @pytest.mark.parametrize("nodes", SEEDS)
 def test_write_needs_as_many_synchronous_rounds_as_theory_says(nodes: int) -> None:
     rounds = mean(synchronous.rounds_to_all(nodes, seed) for seed in range(SEEDS[nodes]))

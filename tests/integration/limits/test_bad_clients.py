@@ -110,7 +110,7 @@ def test_clients_that_ask_for_many_values_and_never_read(
         others.last()
 
 
-@pytest.mark.ordinary_cases("HTTP-240000", "flags-240000", "memcached-240000", "Redis-240000", "peers-240000")
+@pytest.mark.ordinary_cases("HTTP-240000", "Redis-240000", "peers-240000")
 @pytest.mark.parametrize("count", [1_000, 240_000, 520_000])
 def test_requests_with_very_many_keys(
     node: RunningNode, port: Port, attack: Callable[..., Attack], count: int, is_full_run: bool

@@ -90,6 +90,7 @@ def test_false_digests(node: RunningNode, attack: Callable[..., Attack]) -> None
             assert concurrently(ATTACKERS, partial(status_of, node.peer_port, post(body))) == [200] * ATTACKERS
 
 
+@pytest.mark.release
 def test_broadcasts_of_long_keys(node: RunningNode, attack: Callable[..., Attack]) -> None:
     raw = [post(messages.compress(messages.broadcast_of_long_keys(salt)), COMPRESSED) for salt in range(101)]
     assert status_of(node.peer_port, raw[0]) == 200  # the node stores the entries from now on
@@ -148,6 +149,7 @@ def test_bodies_in_chunks_of_one_byte(
         assert status_of(getattr(node, port), raw) == status
 
 
+@pytest.mark.release
 def test_thousands_of_false_peers(
     cluster: tuple[RunningNode, RunningNode], node: RunningNode, attack: Callable[..., Attack]
 ) -> None:

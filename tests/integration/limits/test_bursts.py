@@ -76,8 +76,8 @@ def test_open_connection_takes_under_32_kib() -> None:
         assert memory_mib(node, "VmRSS") < before + 16
 
 
-@pytest.mark.ordinary_cases("1000")
 @pytest.mark.parametrize("count", [1000, 10_000])
+@pytest.mark.release
 def test_parallel_reads_with_fetch_of_node(pod: RunningNode, count: int) -> None:
     with ExitStack() as stack:
         open_connections(stack, pod, 512)  # their threads take memory, but the clients that wait must not

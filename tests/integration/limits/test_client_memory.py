@@ -128,6 +128,7 @@ def test_many_open_transactions(node: RunningNode, attack: Attack) -> None:
 @pytest.mark.parametrize(
     ("word", "commands"), [("ab", 3900), pytest.param("", 18_000, marks=pytest.mark.release)], ids=["short", "empty"]
 )
+@pytest.mark.release
 def test_open_transaction_of_tiny_arguments(node: RunningNode, attack: Attack, word: str, commands: int) -> None:
     with attack, ExitStack() as stack:
         hold(stack, node, encode("MULTI") + encode("MGET", *[word] * 990) * commands, 1 + commands)
@@ -198,6 +199,7 @@ def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[Runn
         assert_below(node_cpu_seconds(nodes[0]) - before, 2 * baseline_cpu_seconds(), "CPU seconds")
 
 
+@pytest.mark.release
 def test_unsubscribing_costs_about_as_much_as_subscribing(node: RunningNode, attack: Attack) -> None:
     channels = names("room", 15_000)
 

@@ -19,6 +19,7 @@ def get(target: str) -> bytes:
     return f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
 
 
+@pytest.mark.release
 def test_requests_for_many_tiny_entries(node: RunningNode, attack: Callable[..., Attack]) -> None:
     """As JSON an entry takes 30 times its size, and while it is encoded 100 times."""
     for first in range(0, 10_000, 1000):

@@ -199,6 +199,7 @@ def eventually(check: Callable[[], None], seconds: float = 30) -> None:
 
 
 @pytest.mark.parametrize("situation", SITUATIONS)
+@pytest.mark.ordinary_cases("healthy", "just after a rollout", "killed", "full map without prefixes")
 def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: ExitStack, tmp_path: Path) -> None:
     happen, flags, truth = SITUATIONS[situation]
     pods = Pods(stack, tmp_path, flags)

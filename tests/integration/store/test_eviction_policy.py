@@ -29,6 +29,7 @@ def flags(scale: int) -> list[str]:
     return ["--redis-port=0", "--memcached-port=0", f"--max-store-bytes={100 * scale}k"]
 
 
+@pytest.mark.release
 def test_ten_times_the_map_passes_through_without_ttls(scale: int) -> None:
     with cluster([[*flags(scale), ALLKEYS]] * 3) as nodes:
         assert nodes[0].put("flag", b"on") == 201

@@ -321,8 +321,8 @@ FAILURES = {
 }
 
 
-@pytest.mark.ordinary_cases("killed behind HTTP proxy")
 @pytest.mark.parametrize(("before_install", "failure"), FAILURES.values(), ids=FAILURES.keys())
+@pytest.mark.release
 def test_pod_starts_and_warns_if_all_others_look_dead(deployment, before_install, failure):
     before_install(deployment)
     deployment.install()

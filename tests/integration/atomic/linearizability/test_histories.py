@@ -43,6 +43,7 @@ def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
 
 
 @pytest.mark.parametrize("version", ["this", "0.8.0"])
+@pytest.mark.ordinary_cases("this")
 def test_histories_are_linearizable_through_a_rollout(is_full_run, version, tmp_path_factory):
     histories: dict[int, History] = {}
     root = ROOT if version == "this" else check_out(version, tmp_path_factory)
