@@ -310,15 +310,18 @@ class MirroredKeys(Mapping[str, bytes]):
         while not self._watch.closed:
             try:
                 if not self._complete:
-                    await self._read(self._operations)
+                    await self.read()
                 if event := await self._watch.next_event():
                     await self._apply(event)
             except GossipcarError:
                 self._complete = False
                 await self._watch.pause(RETRY_SECONDS)
 
-    async def _read(self, operations: Operations) -> None:
+    async def read(self) -> None:
         """Loads all keys with the prefix from the node into this client-side copy, and drops keys that are gone."""
+        await self._read(self._operations)
+
+    async def _read(self, operations: Operations) -> None:
         found = {key: entry async for key, entry in operations.entries(self._prefix)}
         for key in (self._values.keys() | self._unreported) - found.keys():
             await self._set(key, None)

@@ -275,3 +275,13 @@ def test_optional_copy_fills_when_its_node_starts(kind: str) -> None:
             node.put("config/colour", colour)
             wait_until(lambda: (copy.copy(), copy.stale) == ({"config/colour": colour}, False))  # noqa: B023
     stop_event_loop()
+
+
+def test_copy_can_be_read_again_on_demand(node: RunningNode) -> None:
+    async def put_and_read() -> bytes:
+        async with AsyncClient(node.url, 60) as client, client.follow("reread/") as copy:
+            await client.put("reread/colour", "blue")
+            await copy.read()
+            return copy["reread/colour"]
+
+    assert asyncio.run(put_and_read()) == b"blue"
