@@ -83,7 +83,11 @@ class Reader:
             if (size := len(self._buffer) - start) >= check_at:
                 self._check_partial_head(self._buffer[start:])
                 check_at = min(2 * size, limit + 1)  # so that the checks of many small chunks take linear time
-            self._in_time("headers", self.receive)
+            try:
+                self._in_time("headers", self.receive)
+            except (ClientGone, HttpError):
+                self._check_partial_head(self.peek())  # the unchecked bytes may show why the head has no end
+                raise
         self._position = end
         return self._buffer[start:end]
 

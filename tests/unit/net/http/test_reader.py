@@ -105,6 +105,16 @@ def test_bytes_that_cannot_become_a_request_are_refused_at_once(raw: bytes) -> N
         assert refusal_of(lambda: next_head(Reader(TimedSocket(here), TIGHT)))[0] == 400
 
 
+@pytest.mark.parametrize("end", [ClientGone, TimeoutError])
+def test_mistake_in_the_last_packet_of_an_unfinished_head_is_named(end) -> None:
+    def packets():
+        yield from (b"GET / HTTP/1.1\r\n", b"Host: x\n\n")
+        raise end
+
+    reader = Reader(FakeTimedSocket(packets()), TIGHT)
+    assert refusal_of(lambda: next_head(reader)) == (400, "a line ends with a bare LF; end lines with CRLF")
+
+
 def test_client_that_disconnects_within_a_body_is_gone() -> None:
     with pytest.raises(ClientGone):
         reader_of(b"bod").read_exactly(4)
