@@ -3,10 +3,13 @@
 First a new node copies twice `--entries` entries without other load. Then another new node copies `--entries` entries
 while 8 closed-loop clients read one key from the full node, in runs of one second. Three runs after the copy are the
 baseline.
+
+Values have 100 bytes. With `--setex`, the new node must also index each entry by its expiry and its last use.
 """
 
 import argparse
 import itertools
+import logging
 import os
 import subprocess
 import sys
@@ -24,14 +27,17 @@ from bench.measurement import cpu_seconds
 from bench.servers import secret_file
 from bench.workloads import http_reply
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
+from gossip.clock import MICROS
 from gossip.config import settings
 from gossip.node import open_node
+from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.probes import MIB, peak_memory, resident
 
 STORE_BYTES = 2**30
+TTL_SECONDS = 86_400
 IDLE_SECONDS = 20
 MIN_ENTRIES_PER_SECOND = 100_000
 MAX_EXTRA_MIB = 64.0
@@ -39,13 +45,20 @@ MAX_IDLE_PERCENT = 0.3
 MAX_P99_MS = 10.0
 
 
-def run_full_node(peer_port: int, client_port: int, count: int) -> None:
+def entry_at(stamp: int, is_setex: bool) -> Entry:
+    """Returns an entry as Redis' `SETEX` writes it, or one without attributes."""
+    attributes = encode_attributes(stamp + TTL_SECONDS * MICROS, flags=0) if is_setex else b""
+    return Entry(stamp, 2, b"v" * 100, attributes)
+
+
+def run_full_node(peer_port: int, client_port: int, count: int, is_setex: bool) -> None:
     """Runs a node with `count` entries in this process, until the process is killed."""
     flags = {"client_port": str(client_port), "peer_port": str(peer_port), "max_store_bytes": str(STORE_BYTES)}
     sys.setswitchinterval(GIL_SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
+    logging.disable(logging.WARNING)  # This node has no peers, so that it only answers. It would warn about that.
     node = open_node(settings.load_settings(flags, {"PEER_SECRET_FILE": os.environ["PEER_SECRET_FILE"]}), {})
     now = node.storage.store.clock.wall()
-    node.storage.store.merge((b"key-%07d" % number, Entry(now + number, 2, b"v" * 100)) for number in range(count))
+    node.storage.store.merge((b"key-%07d" % number, entry_at(now + number, is_setex)) for number in range(count))
     node.storage.store.put(b"key", b"v" * 100)
     node.start()
     threading.Event().wait()
@@ -60,10 +73,12 @@ def responds(port: int) -> bool:
 
 
 @contextmanager
-def full_and_new_node(count: int) -> Iterator[tuple[int, int, RunningNode]]:
+def full_and_new_node(count: int, is_setex: bool) -> Iterator[tuple[int, int, RunningNode]]:
     """Starts a node with `count` entries and an empty node. Yields (full node's PID, its client port, empty node)."""
     peer_port, client_port = free_ports(2)
     command = child_command("bootstrap", "--run-full-node", peer_port, client_port, "--entries", count)
+    if is_setex:
+        command.append("--setex")
     with secret_file() as secret:
         environ = {"PEER_SECRET_FILE": str(secret)}
         full = subprocess.Popen(command, cwd=ROOT, env=os.environ | environ)
@@ -82,9 +97,9 @@ def is_ready(node: RunningNode) -> bool:
     return requests.get(f"{node.peer_url}/readyz", timeout=5).ok
 
 
-def measure_undisturbed(count: int) -> None:
+def measure_undisturbed(count: int, is_setex: bool) -> None:
     """Prints the speed, CPU time and peak memory of copying `count` entries, and both nodes' idle CPU afterwards."""
-    with full_and_new_node(count) as (full, _, node):
+    with full_and_new_node(count, is_setex) as (full, _, node):
         new = node.process.pid
         start, before, used_before = time.monotonic(), resident(full), cpu_seconds(full)
         wait_until(lambda: int(node.stats()["entries"]) >= count, 300, "all entries")
@@ -108,11 +123,11 @@ def measure_undisturbed(count: int) -> None:
     print_target_row("CPU when idle, starting an exchange per second", idle[1], "%", MAX_IDLE_PERCENT)
 
 
-def measure_reads(count: int) -> None:
+def measure_reads(count: int, is_setex: bool) -> None:
     """Prints the full node's read throughput and latency, while a new node copies `count` entries and afterwards."""
     request = b"GET /map/key HTTP/1.1\r\nHost: localhost\r\n\r\n"
     workload = Workload("http", itertools.repeat(request), http_reply((b"200",), min_body_bytes=100))
-    with full_and_new_node(count) as (_, port, node):
+    with full_and_new_node(count, is_setex) as (_, port, node):
         start = time.monotonic()
         during: list[Run] = []
         while not during or int(node.stats()["entries"]) < count:
@@ -130,12 +145,13 @@ def measure_reads(count: int) -> None:
 def main(arguments: list[str]) -> None:
     parser = argument_parser("bootstrap", __doc__)
     parser.add_argument("--entries", type=int, default=500_000, help="default 500,000, and twice that undisturbed")
+    parser.add_argument("--setex", action="store_true", help="evictable entries with a TTL, as `SETEX` writes them")
     parser.add_argument("--run-full-node", type=int, nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     if options.run_full_node:
-        run_full_node(options.run_full_node[0], options.run_full_node[1], options.entries)
+        run_full_node(options.run_full_node[0], options.run_full_node[1], options.entries, options.setex)
         return
-    measure_undisturbed(2 * options.entries)
+    measure_undisturbed(2 * options.entries, options.setex)
     print("\n| GET, 8 connections | requests/s | p99 ms, median | p99 ms, worst second | target | |")
     print("| --- | ---: | ---: | ---: | ---: | --- |")
-    measure_reads(options.entries)
+    measure_reads(options.entries, options.setex)

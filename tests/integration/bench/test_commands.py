@@ -31,7 +31,7 @@ TINY_RUNS = {
     "watchers": ["--watchers=2", "--values=300", "--rate=100", "--seconds=0.5"],
     "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
     "delays": ["--keys=2000", "export", "GET"],
-    "bootstrap": ["--entries=1000"],
+    "bootstrap": ["--entries=1000", "--setex"],
     "redis-import": ["--sessions=100", "--runs=1"],
     "anti-entropy": ["--sizes=1000"],
     "rollout": ["--seconds=0.2"],
