@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -208,17 +209,27 @@ def test_eviction_of_a_single_replica(machines, shutdown_seconds):
 
 @pytest.mark.release
 def test_drain_of_the_only_pod_keeps_its_sessions_beside_a_full_cache_of_small_values(machines):
+    """A slow machine can't copy this map in the default 30 s, so the grace period is 120 s, as the manual advises.
+
+    The fill measures the machine's speed. The drain usually takes half as long, and a slower copy fails the test.
+    """
     kubectl("cordon", *machines[1:])
     documents = paste_block(deployment(replicas=1), NAME)
     sidecar_env(documents).append({"name": "CACHE_PREFIXES", "value": "cache/"})
+    sidecar_env(documents).append({"name": "STOP_SECONDS", "value": "115"})
+    documents[0]["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 120
     with Application("small-values") as application:
         application.shell(BLOCK_SETUP[1])
         application.run("apply", "-f", "-", text=yaml.safe_dump_all(documents))
         application.wait()
+        started = time.monotonic()
         assert int(application.in_pod(application.pod_names()[0], FILL_WITH_CACHE, seconds=400)) > 400_000
+        filled = time.monotonic()
         drain(application, machines)
+        fill_seconds, drain_seconds = filled - started, time.monotonic() - filled
         application.wait()
         assert int(application.in_pod(application.pod_names()[0], COUNT_SESSIONS)) == 20_000
+        assert drain_seconds < max(30, 0.8 * fill_seconds)
 
 
 @pytest.mark.release
