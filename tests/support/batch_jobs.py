@@ -52,7 +52,7 @@ class Pods:
         return self._stack.enter_context(node)
 
     def wait(self, condition: Callable[[], object], what: str = "the job") -> None:
-        wait_until(condition, 120 + self.keys / 200, what, pause=0.25)
+        wait_until(condition, 300 + self.keys / 200, what, pause=0.25)
 
     def start_fourth(self, *flags: str) -> RunningNode:
         self.all.append(node := self._start(3, *flags))

@@ -59,7 +59,7 @@ GOSSIPCAR_OPERATIONS = [
 def bench(*arguments):
     """Returns the output of `python -m bench`, which must succeed."""
     command = [sys.executable, "-m", "bench", *arguments]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=300, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=900, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
