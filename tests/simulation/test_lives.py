@@ -25,7 +25,7 @@ def sync_without_handover(protocol, result, leaving=False, sync_requests=PeerPro
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_no_life_fails_a_check(batch, is_full_run):
-    for seed in range(batch, 3000 if is_full_run else 100, BATCHES):
+    for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
         assert not life.run(), "\n".join(life.history)
 

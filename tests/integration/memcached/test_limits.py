@@ -21,7 +21,7 @@ def test_slow_command_is_refused(beginning: bytes) -> None:
 
 
 @pytest.mark.parametrize("command", [b"get", b"gat 60"])
-@pytest.mark.parametrize("count", [249, 250, 251, 3000, 40_000])
+@pytest.mark.parametrize("count", [249, 250, 251, 3000, pytest.param(40_000, marks=pytest.mark.release)])
 def test_command_may_name_any_number_of_keys(command: bytes, count: int) -> None:
     with serving() as cache:
         cache.store.put(b"a", b"x")
