@@ -55,7 +55,7 @@ def run_full_node(peer_port: int, client_port: int, count: int, is_setex: bool) 
     """Runs a node with `count` entries in this process, until the process is killed."""
     flags = {"client_port": str(client_port), "peer_port": str(peer_port), "max_store_bytes": str(STORE_BYTES)}
     sys.setswitchinterval(GIL_SWITCH_SECONDS)  # `gossipcar.py` sets the same GIL switch interval.
-    logging.disable(logging.WARNING)  # This node has no peers, so that it only answers. It would warn about that.
+    logging.disable(logging.WARNING)  # hides the warning about a missing peer: this node only answers syncs
     node = open_node(settings.load_settings(flags, {"PEER_SECRET_FILE": os.environ["PEER_SECRET_FILE"]}), {})
     now = node.storage.store.clock.wall()
     node.storage.store.merge((b"key-%07d" % number, entry_at(now + number, is_setex)) for number in range(count))

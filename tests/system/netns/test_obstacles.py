@@ -212,7 +212,7 @@ class Obstacle(NamedTuple):
 FORWARDING = proxies(Proxy.FORWARDS_HTTP)
 TOO_SMALL, SIGNATURE = "compare MAX_STORE_BYTES", "signature"
 SELECTOR = "take it out of the Service's selector or PEERS"
-FAULT_COUNT = ["warning", "faults:"]
+FAULT_LINE_PREFIX = ["warning", "faults:"]
 """The first words of the doctor's line that counts one kind of fault. The kind's name may contain the cause."""
 OBSTACLES = {
     "HTTP proxy": Obstacle(nothing, before_install=FORWARDING),
@@ -252,7 +252,7 @@ def test_rollout_keeps_the_map(deployment, obstacle):
         assert [sessions_at(deployment.pods[host]) for host in OLD] == [SESSIONS] * 3
         assert obstacle.cause in [line for line in first.log.splitlines() if "not ready yet" in line][-1]
         findings = deployment.doctor(first.host)
-        diagnoses = [line for line in findings if obstacle.cause in line and line.split()[:2] != FAULT_COUNT]
+        diagnoses = [line for line in findings if obstacle.cause in line and line.split()[:2] != FAULT_LINE_PREFIX]
         assert [line[:5] for line in diagnoses] == ["wrong"] * obstacle.diagnoses
         assert any("CLUSTER_NAME" in line or "Service" in line for line in findings) == (obstacle.cause == SIGNATURE)
         if obstacle.remove:
