@@ -10,6 +10,9 @@ racing, because EXEC vouches for it.
 A racing read's value is *possible* if the key has it at some point in a linearization of the other operations: not
 before a change that was answered before the read, and not through a change that was sent after the read. Each key of
 an MGET counts by itself, unless each write names all of its keys: the MGET must then see each write whole.
+
+WATCH reads the local replica, too. A *racing WATCH* overlaps a write of one of its keys, and its EXEC aborts: the write
+may have reached the node after the WATCH, although clients of other nodes had seen it before.
 """
 
 from collections.abc import Iterator
@@ -46,11 +49,12 @@ def check_strictly(history: History) -> Violation | None:
 
 
 def check(history: History) -> Violation | None:
-    """Returns None if the history is linearizable without its racing reads, and their values are possible."""
+    """Returns None if the history is linearizable without racing reads and WATCHes, and those reads are possible."""
     if not check_strictly(history):
         return None
     racing = racing_reads(history)
-    others = [operation for operation in _effective(history) if operation not in racing]
+    exempt = racing + _racing_watches(history)  # without its WATCH, an EXEC aborts in the model
+    others = [operation for operation in _effective(history) if operation not in exempt]
     if violation := _search(others, history, "no order explains the replies, even without the racing reads"):
         return violation
     for read in racing:
@@ -71,6 +75,26 @@ def racing_reads(history: History) -> list[Operation]:
         and any(read.overlaps(write) and keys_of(read.command) & keys_of(write.command) for write in writes)
         and not any(_vouches_for(operation, read) for operation in operations)
     ]
+
+
+def _racing_watches(history: History) -> list[Operation]:
+    """Returns the history's racing WATCHes. A write that is answered with nil or 0 excuses none."""
+    writes = [operation for operation in _effective(history) if may_write(operation.command) and operation.reply]
+    return [
+        watch
+        for watch in _effective(history)
+        if watch.command[0] == "WATCH"
+        and _is_aborted(watch, history)
+        and any(watch.overlaps(write) and keys_of(write.command) & {*watch.command[1:]} for write in writes)
+    ]
+
+
+def _is_aborted(watch: Operation, history: History) -> bool:
+    """Returns whether the client's next EXEC after a WATCH is answered with nil."""
+    later = [other for other in history if other.client == watch.client and other.position > watch.position]
+    transactions = (other for other in later if isinstance(other.command, Transaction))
+    first = min(transactions, key=lambda transaction: transaction.position, default=None)
+    return first is not None and first.outcome is Outcome.ANSWERED and first.reply is None
 
 
 def _vouches_for(operation: Operation, read: Operation) -> bool:

@@ -107,6 +107,21 @@ def test_exec_aborts_exactly_if_a_watched_key_was_written():
     assert not passes(watch, (0, 4, 5, transaction, None))
 
 
+def test_racing_watch_may_abort_its_exec_but_only_for_a_write_that_was_unanswered():
+    transaction = Transaction((("SET", "a", "3"),), watched=("a",))
+    rows = (1, 1, 2, "SET a 2 NX", None), (2, 4, 5, "WATCH a", OK), (2, 6, 7, transaction, None)
+    assert passes((0, 0, 9, "SET a 1", OK), *rows)
+    assert not passes((0, 0, 3, "SET a 1", OK), *rows)
+    assert not passes((0, 0, 3, "SET a 1", OK), (3, 0, 9, "SET b 1", OK), *rows)
+    assert not passes((0, 0, 3, "SET a 1", OK), (3, 0, 9, "SET a 4 NX", None), *rows)
+
+
+def test_racing_watches_do_not_excuse_two_winners():
+    transaction = Transaction((("SET", "a", "2"),), watched=("a",))
+    rows = [row for client in (1, 2) for row in ((client, 1, 2, "WATCH a", OK), (client, 3, 4, transaction, (OK,)))]
+    assert not passes((0, 0, 9, "SET a 1", OK), *rows)
+
+
 def test_violation_shows_the_history_and_where_the_search_ends():
     assert str(check(history((0, 0, 1, "INCR a", 1), (1, 2, 3, "INCR a", 1)))).splitlines() == [
         "no order explains the replies, even without the racing reads",
