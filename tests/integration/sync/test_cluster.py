@@ -87,8 +87,13 @@ def test_each_node_reports_its_peers_in_sync_at_both_ports(nodes: list[RunningNo
     for node in nodes:
         for url in (node.url, node.peer_url):
             wait_until(lambda: reports_all_in_sync(node, url))  # noqa: B023 - called before the next turn
-    peers = requests.get(f"{nodes[0].url}/peers", timeout=5).json()["peers"]
-    assert all(abs(peer["clockOffsetMs"]) < 1000 and 0 < peer["roundTripMs"] < 5000 for peer in peers)
+
+    def peers() -> list[dict]:
+        return requests.get(f"{nodes[0].url}/peers", timeout=5).json()["peers"]
+
+    # A peer's request can show that it is in sync, but only the node's own request measures the round trip.
+    wait_until(lambda: all(peer["clockOffsetMs"] is not None for peer in peers()), what="a round trip to each peer")
+    assert all(abs(peer["clockOffsetMs"]) < 1000 and 0 < peer["roundTripMs"] < 5000 for peer in peers())
 
 
 def test_killed_node_is_reported_as_not_heard(nodes: list[RunningNode]) -> None:
