@@ -94,7 +94,7 @@ def missing_after(nodes: Sequence[RunningNode], written: dict[str, str], seconds
 def test_durable_writes_survive_the_end_of_their_node(signal_number: signal.Signals, query: str) -> None:
     rng = random.Random(1)
     durations, writes, lost = [], 0, {}
-    with cluster([["--gossip-interval=1"]] * 3, in_sync=False) as (*staying, first):
+    with cluster([["--gossip-interval=1"]] * 3) as (*staying, first):
         ports = [node.peer_port for node in (*staying, first)]
         first.kill()
         for trial in range(TRIALS):
