@@ -34,7 +34,7 @@ jobs:
     strategy: &each-stage
       fail-fast: false
       matrix:
-        stage: [simulation, cpu, waiting, lint, alone, quick]
+        stage: [cpu, waiting, lint, simulation, alone, quick]
     steps:
       # Without git, the checkout has no history. The tests of rolling upgrades need the code of earlier releases.
       - &install-git
