@@ -1,6 +1,7 @@
 """The code of earlier releases, for tests of upgrades and downgrades."""
 
 import importlib.util
+import os
 import re
 import shutil
 import subprocess
@@ -56,10 +57,17 @@ def write_release(version: str, folder: Path, *paths: str) -> None:
 
 def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Returns a temporary folder with the source code of a release. Skips the test if git cannot provide it."""
-    folder = tmp_path_factory.getbasetemp() / f"release-{version}"  # shared, so that the code is compiled only once
-    if not (folder / "gossipcar.py").exists():
-        folder.mkdir(exist_ok=True)
-        write_release(version, folder, "gossipcar.py", "gossip")
+    # All tests and workers of a run share the folder, so that the code is compiled only once.
+    base = tmp_path_factory.getbasetemp()
+    folder = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"release-{version}"
+    if not folder.exists():
+        draft = tmp_path_factory.mktemp("checkout")
+        write_release(version, draft, "gossipcar.py", "gossip")
+        try:
+            draft.rename(folder)
+        except OSError:
+            if not folder.exists():  # otherwise, another worker was first
+                raise
     return folder
 
 
