@@ -20,6 +20,7 @@ GUARDED = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("platform", ["win32", "darwin"])
 def test_node_commands_and_quick_tests_use_only_names_that_the_platform_has(platform: str) -> None:
     # The names in question are the standard library's. Other packages and a cache would take 40 % of the time.

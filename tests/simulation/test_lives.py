@@ -30,6 +30,7 @@ def test_no_life_fails_a_check(batch, is_full_run):
         assert not life.run(), "\n".join(life.history)
 
 
+@pytest.mark.ordinary_cases("no rename guard", "an endless guard")
 @pytest.mark.parametrize(
     ("guard", "name", "replacement", "check"),
     [

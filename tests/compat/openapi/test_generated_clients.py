@@ -26,6 +26,7 @@ def document(node: RunningNode, tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.release
 def test_openapi_python_client(
     node: RunningNode, document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -110,6 +110,7 @@ def test_cache_without_ttls_needs_the_eviction_policy(source, policy, outcome):
     assert source.check(EVICTION_POLICY="allkeys-lru") == FITS
 
 
+@pytest.mark.release
 def test_lasting_data_a_large_set_a_lost_primary_and_an_unknown_option_are_named(source):
     log_in_users(source[0], 1000)
     source[0].incr("invoice"), source[0].sadd("online", *range(100_001)), source[0].expire("online", 600)
@@ -150,6 +151,7 @@ def test_large_values_and_a_small_map_fit_with_the_advised_settings(source):
     assert source.check(MAX_VALUE_BYTES="16Mi") == (1, "does not fit, because of: values")
 
 
+@pytest.mark.ordinary_cases("volatile-lru-db12:,h")
 @pytest.mark.parametrize(
     ("policy", "prefixes"), [("volatile-lru", ""), ("allkeys-lru", ""), ("volatile-lru", "db12:,h")]
 )

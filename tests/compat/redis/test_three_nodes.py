@@ -277,6 +277,7 @@ def test_exec_fails_if_another_pod_has_written_a_watched_key(
 # Backpressure
 
 
+@pytest.mark.ordinary_cases("150-100000")
 @pytest.mark.parametrize(("pairs", "size"), [(150, 100_000), (20_000, 1000)])
 def test_large_pipeline_runs_once_and_is_answered(pods: list[redis.Redis], pairs: int, size: int) -> None:
     pipeline, value = pods[0].pipeline(transaction=False).incr("runs"), b"v" * size

@@ -49,7 +49,7 @@ def holds(node: RunningNode, port: Port, key: bytes, value: bytes) -> bool:
     return value in send(port.number(node), port.ask([key]))
 
 
-@pytest.mark.ordinary_cases("HTTP-1047576", "memcached-1047576", "Redis-1047576", "peers-1047576")
+@pytest.mark.ordinary_cases("HTTP-1047576", "Redis-1047576")
 @pytest.mark.parametrize("size", [60_000, MIB - 1000])
 def test_clients_that_send_single_bytes(
     node: RunningNode, port: Port, attack: Callable[..., Attack], size: int
@@ -72,7 +72,7 @@ def test_clients_that_send_half_a_request(node: RunningNode, port: Port, attack:
         others.last()
 
 
-@pytest.mark.ordinary_cases("HTTP", "Redis", "peers")
+@pytest.mark.ordinary_cases("HTTP", "Redis")
 def test_clients_that_never_read(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     write(node, port, LARGE, b"large")
     request = port.ask([b"large"])
@@ -110,7 +110,7 @@ def test_clients_that_ask_for_many_values_and_never_read(
         others.last()
 
 
-@pytest.mark.ordinary_cases("HTTP-240000", "Redis-240000", "peers-240000")
+@pytest.mark.ordinary_cases("HTTP-240000", "peers-240000")
 @pytest.mark.parametrize("count", [1_000, 240_000, 520_000])
 def test_requests_with_very_many_keys(
     node: RunningNode, port: Port, attack: Callable[..., Attack], count: int, is_full_run: bool
@@ -122,6 +122,7 @@ def test_requests_with_very_many_keys(
             assert SERVED in answer or port.refusal.match(answer)
 
 
+@pytest.mark.ordinary_cases("HTTP", "memcached", "Redis", "peers")
 def test_more_clients_than_allowed(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     """Each is served or refused."""
     with attack(port), ExitStack() as stack:
@@ -179,6 +180,7 @@ def test_requests_in_pieces_of_any_size(
             assert answer.count(SERVED) == answer.count(b"v" * 1000) == 1
 
 
+@pytest.mark.ordinary_cases("HTTP", "memcached", "Redis")
 def test_thousands_of_requests_at_once(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     with attack(port):
         for answer in concurrently(4, partial(send, port.number(node), port.ask([b"kept"]) * 2000)):

@@ -26,7 +26,7 @@ ATTACKERS = 4
 """The number of concurrent attackers."""
 
 
-@pytest.mark.ordinary_cases("100 MiB of zeros", "a million wants", "the most entries")
+@pytest.mark.ordinary_cases("100 MiB of zeros", "a million wants")
 @pytest.mark.parametrize(("body", "status"), messages.BOMBS.values(), ids=messages.BOMBS.keys())
 def test_decompression_bombs(node: RunningNode, attack: Callable[..., Attack], body: bytes, status: int) -> None:
     raw = post(messages.compress(body), COMPRESSED)

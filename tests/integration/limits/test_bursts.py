@@ -116,6 +116,7 @@ def test_connections_that_are_idle_or_never_used_keep_no_client_out() -> None:
         assert "there are too many" not in node.log
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("port", "command", "reply"),
     [

@@ -102,6 +102,7 @@ def test_many_clients_that_leave_their_replies_unread(node: RunningNode, attack:
         attack.last()
 
 
+@pytest.mark.release
 def test_many_large_commands_at_once(node: RunningNode, attack: Attack) -> None:
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
     with attack:

@@ -26,6 +26,9 @@ REQUESTS = {
 }
 
 
+@pytest.mark.ordinary_cases(
+    "evaluations of a large flag", "touches of a large value", "messages that ask for a large value"
+)
 @pytest.mark.parametrize(("port", "raw"), REQUESTS.values(), ids=REQUESTS.keys())
 def test_other_clients_are_served_meanwhile(
     node: RunningNode, attack: Callable[..., Attack], port: Port, raw: bytes
@@ -49,6 +52,7 @@ def test_flags_are_read_again_by_a_hundred_providers(node: RunningNode, attack: 
             assert answer.count(b'"value": true') == 9999
 
 
+@pytest.mark.release
 def test_cache_is_flushed_at_half_a_million_values_a_second(is_full_run: bool) -> None:
     """Clients often wait for a second or two. Processor time counts, because the machine may be busy."""
     count = 500_000 if is_full_run else 100_000

@@ -61,6 +61,7 @@ def test_demo_says_why_a_node_has_ended(environ: dict[str, str]) -> None:
     assert "did not start: gossipcar: GOSSIP_INTERVAL=soon is not allowed" in demo.stderr
 
 
+@pytest.mark.release
 def test_smoke_tests_pass(environ: dict[str, str]) -> None:
     plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "HYPOTHESIS_NO_PLUGINS": "1"}  # the smoke tests need none
     tests = run("-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/smoke", environ=environ | plugins)

@@ -107,6 +107,7 @@ def full_map(is_full_run):
         yield nodes
 
 
+@pytest.mark.ordinary_cases("SCAN")
 @pytest.mark.parametrize("script", [DELETE_BY_KEYS, DELETE_BY_SCAN], ids=["KEYS", "SCAN"])
 def test_script_deletes_by_prefix_in_a_full_map_while_another_node_writes_matching_keys(full_map, script):
     keys = [f"posts:{number}" for number in range(500)]

@@ -34,6 +34,7 @@ def container(engine: Engine, image: str, request: pytest.FixtureRequest) -> Ite
         wait_until(lambda: not engine.run("docker ps -aq"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("buildkit", ["0", "1"])
 def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit: str) -> None:
     result = engine.attempt(BUILD, DOCKER_BUILDKIT=buildkit)

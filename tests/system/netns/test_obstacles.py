@@ -387,8 +387,8 @@ class Traffic:
             self.replies["+OK" if count == number else count] += 1
 
 
+@pytest.mark.ordinary_cases("TCP-all-1")
 @pytest.mark.alone
-@pytest.mark.ordinary_cases("HTTP-majority-3", "TCP-all-1")
 @pytest.mark.parametrize(("wait", "replicas"), [("all", 3), ("majority", 3), ("all", 1)])
 @pytest.mark.parametrize("proxy", [Proxy.FORWARDS_HTTP, Proxy.FORWARDS_TCP], ids=["HTTP", "TCP"])
 def test_rollout_through_proxies_has_no_error_and_no_unacked_write(deployment, proxy, wait, replicas):

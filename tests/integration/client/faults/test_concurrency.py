@@ -184,6 +184,7 @@ def test_lone_survivor_wins_a_lock_and_deletes_all_keys(pods, other, key):
         assert [*other.keys(key)] == []
 
 
+@pytest.mark.release
 def test_one_thread_or_task_keeps_2000_keys(client, other, key, is_full_run):
     def workers():
         names = [thread.name for thread in threading.enumerate()]
