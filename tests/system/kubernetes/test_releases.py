@@ -1,6 +1,6 @@
 """Updates from each release to today's version, and back, by manifest and by image. No pod loses its map.
 
-All releases are tried at the same time, each in a namespace of its own, because a rollout mostly waits.
+Several releases are tried at the same time, each in a namespace of its own, because a rollout mostly waits.
 """
 
 from collections.abc import Iterator
@@ -13,12 +13,19 @@ from tests.system.kubernetes.images import TAGS
 
 pytestmark = pytest.mark.release
 
+RELEASES_AT_ONCE = 4
+"""The pods of all releases together overload two cores, and their requests would count as slow."""
 
-@pytest.fixture(scope="module")
-def applications() -> Iterator[dict[str, Application]]:
-    """An application for each release, with its manifest and image."""
+GROUPS = [[*TAGS][start : start + RELEASES_AT_ONCE] for start in range(0, len(TAGS), RELEASES_AT_ONCE)]
+
+
+@pytest.fixture(scope="module", params=GROUPS, ids=",".join)
+def applications(request: pytest.FixtureRequest) -> Iterator[dict[str, Application]]:
+    """An application for each release of a group, with its manifest and image."""
     with ExitStack() as stack:
-        found = {release: stack.enter_context(Application(f"from-{release.replace('.', '-')}")) for release in TAGS}
+        found = {
+            release: stack.enter_context(Application(f"from-{release.replace('.', '-')}")) for release in request.param
+        }
         for release, application in found.items():
             application.apply(release)
         for application in found.values():
