@@ -1,5 +1,6 @@
 """No life of a Deployment loses the map. `python -m tests.simulation.lives SEED` replays a seed."""
 
+import gc
 import os
 import subprocess
 import sys
@@ -28,6 +29,7 @@ def test_no_life_fails_a_check(batch, is_full_run):
     for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
         assert not life.run(), "\n".join(life.history)
+        gc.collect()  # tests/conftest.py makes full collections rare, so finished lives would take gigabytes
 
 
 @pytest.mark.ordinary_cases("no rename guard", "an endless guard")
