@@ -29,7 +29,7 @@ def test_no_life_fails_a_check(batch, is_full_run):
     for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
         assert not life.run(), "\n".join(life.history)
-        gc.collect()  # tests/conftest.py makes full collections rare, so finished lives would take gigabytes
+        gc.collect()  # earlier lives would hold gigabytes, because tests/conftest.py makes a full GC rare
 
 
 @pytest.mark.ordinary_cases("no rename guard", "an endless guard")

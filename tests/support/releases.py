@@ -65,8 +65,8 @@ def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
         write_release(version, draft, "gossipcar.py", "gossip")
         try:
             draft.rename(folder)
-        except OSError:
-            if not folder.exists():  # otherwise, another worker was first
+        except OSError:  # another worker may have created the folder meanwhile
+            if not folder.exists():
                 raise
     return folder
 

@@ -204,7 +204,6 @@ def test_django_redis_lock_protects_a_read_and_a_write(caches: list[RedisCache])
 # rate-limit-redis
 
 
-@pytest.mark.release
 def test_rate_limit_redis_admits_exactly_its_limit(servers: Servers, packages: Path) -> None:
     script = shutil.copy(PROGRAMS / "express_limiter.mjs", packages)
     with applications(servers, lambda _: [program("node"), script]) as urls:

@@ -53,9 +53,9 @@ def test_flags_are_read_again_by_a_hundred_providers(node: RunningNode, attack: 
 
 
 @pytest.mark.release
-def test_cache_is_flushed_at_half_a_million_values_a_second(is_full_run: bool) -> None:
+def test_cache_is_flushed_at_half_a_million_values_a_second() -> None:
     """Clients often wait for a second or two. Processor time counts, because the machine may be busy."""
-    count = 500_000 if is_full_run else 100_000
+    count = 500_000
     with RunningNode("--memcached-port=0") as node:
         value = Entry(messages.now(), 1, b"1", encode_attributes(flags=0))
         for first in range(0, count, 20_000):

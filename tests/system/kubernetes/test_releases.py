@@ -14,7 +14,7 @@ from tests.system.kubernetes.images import TAGS
 pytestmark = pytest.mark.release
 
 RELEASES_AT_ONCE = 4
-"""The pods of all releases together overload two cores, and their requests would count as slow."""
+"""All releases at once would overload two cores, so requests would take over a second and fail the test."""
 
 GROUPS = [[*TAGS][start : start + RELEASES_AT_ONCE] for start in range(0, len(TAGS), RELEASES_AT_ONCE)]
 

@@ -185,7 +185,7 @@ def test_lone_survivor_wins_a_lock_and_deletes_all_keys(pods, other, key):
 
 
 @pytest.mark.release
-def test_one_thread_or_task_keeps_2000_keys(client, other, key, is_full_run):
+def test_one_thread_or_task_keeps_2000_keys(client, other, key):
     def workers():
         names = [thread.name for thread in threading.enumerate()]
         return sum(name.startswith("keep") for name in names) + len(asyncio.all_tasks(event_loop()))
@@ -195,7 +195,7 @@ def test_one_thread_or_task_keeps_2000_keys(client, other, key, is_full_run):
         assert {key: entry.etag for key, entry in entries.items()} == etags, "a lapsed key has a new ETag, or none"
         return all(entry.expiry - entry.stamp > 2 * ttl * 1e6 for entry in entries.values())
 
-    size, ttl = (2000, 30) if is_full_run else (250, 9)
+    size, ttl = 2000, 30
     with ExitStack() as stack:
         for number in range(size):
             stack.enter_context(client.keep(f"{key}{number}", "online", ttl=ttl))
