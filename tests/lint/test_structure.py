@@ -219,7 +219,7 @@ STANDARD_LIBRARY_ATTRIBUTES = {
 
 def test_only_fields_of_records_are_assigned_from_outside() -> None:
     """Compares names, not types, so it misses an attribute that has the name of some dataclass's field."""
-    nodes = [(module_of(path), node) for path in SOURCES for node in ast.walk(ast.parse(path.read_text()))]
+    nodes = [(path, node) for path in SOURCES for node in ast.walk(ast.parse(path.read_text()))]
     fields = {
         ast.unparse(statement.target)
         for _, node in nodes
@@ -229,8 +229,8 @@ def test_only_fields_of_records_are_assigned_from_outside() -> None:
         if isinstance(statement, ast.AnnAssign)
     }
     assigned = {
-        f"{module}: {ast.unparse(node)}"
-        for module, node in nodes
+        f"{module_of(path)}: {ast.unparse(node)}"
+        for path, node in nodes
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr not in fields
         if (owner := ast.unparse(node.value)) not in ("self", "cls")
         and node.attr not in STANDARD_LIBRARY_ATTRIBUTES.get(owner, "").split()
