@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from statistics import median
 
 import pytest
+import requests
 
 from tests.support.cluster import cluster, peers_flag
 from tests.support.nodes import RunningNode, wait_until
@@ -72,8 +73,11 @@ def missing_at(node: RunningNode, written: dict[str, str]) -> Iterator[str]:
     keys = [*written]
     for start in range(0, len(keys), KEYS_PER_READ):
         some = keys[start : start + KEYS_PER_READ]
-        found = (node.get(*some) or b"").decode().splitlines()
-        yield from {f"{key}={written[key]}" for key in some} - {*found}
+        response = requests.get(f"{node.url}/map", params={"k": some}, timeout=10)
+        if response.status_code in (200, 404):
+            yield from {f"{key}={written[key]}" for key in some} - {*response.text.splitlines()}
+        else:
+            yield f"unknown, because a read got {response.status_code}: {response.text}"
 
 
 def missing_after(nodes: Sequence[RunningNode], written: dict[str, str], seconds: float = 5.0) -> list[str]:
