@@ -1,7 +1,6 @@
 """The code of earlier releases, for tests of upgrades and downgrades."""
 
 import importlib.util
-import os
 import re
 import shutil
 import subprocess
@@ -59,7 +58,7 @@ def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Returns a temporary folder with the source code of a release. Skips the test if git cannot provide it."""
     # All tests and workers of a run share the folder, so that the code is compiled only once.
     base = tmp_path_factory.getbasetemp()
-    folder = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"release-{version}"
+    folder = (base.parent if base.name.startswith("popen-") else base) / f"release-{version}"
     if not folder.exists():
         draft = tmp_path_factory.mktemp("checkout")
         write_release(version, draft, "gossipcar.py", "gossip")
