@@ -69,7 +69,7 @@ def misfits(node):
     }
 
 
-@pytest.mark.ordinary_cases("0.9.0-allkeys-lru")
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("version", "setting"),
     [

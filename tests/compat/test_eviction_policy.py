@@ -8,10 +8,9 @@ from tests.support.releases import check_out
 from tests.support.resp import connected
 
 
-def test_conversion_and_its_undo_reach_earlier_nodes(
-    tmp_path_factory: pytest.TempPathFactory, is_full_run: bool
-) -> None:
-    pages = 2000 if is_full_run else 200
+@pytest.mark.release
+def test_conversion_and_its_undo_reach_earlier_nodes(tmp_path_factory: pytest.TempPathFactory) -> None:
+    pages = 2000
     flags = ["--redis-port=0", f"--max-store-bytes={pages}k"]
     with cluster([flags] * 3, root=check_out("0.6.0", tmp_path_factory)) as nodes:
         assert nodes[1].put("flag", b"on") == 201

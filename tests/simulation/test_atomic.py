@@ -562,6 +562,7 @@ def test_simulation_catches_nodes_that_ignore_their_turns(monkeypatch):
     assert unfairness(3, seed=0) > 2
 
 
+@pytest.mark.release
 def test_simulation_catches_participants_without_a_floor(monkeypatch):
     monkeypatch.setattr(Reservations, "floor", property(always(0), always(None)), raising=False)
     assert tokens_lost_to_a_late_write(seed=0) > 0

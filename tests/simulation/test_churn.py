@@ -132,6 +132,7 @@ def test_delete_that_was_purged_does_not_return_with_a_node_that_was_disconnecte
     assert [sessions_at(node.store) for node in world.nodes] == [99] * 3
 
 
+@pytest.mark.release
 def test_nodes_of_050_agree_five_minutes_after_the_churn(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Nodes of release 0.5.0 keep every tombstone for five minutes."""
     cluster = Cluster(2, SMALL)

@@ -49,6 +49,7 @@ def test_random_lives_find_a_broken_rule(guard, name, replacement, check, monkey
     assert any(violation and violation.check == check for violation in violations)
 
 
+@pytest.mark.release
 def test_seed_replays_exactly_in_another_process():
     life = Life(5)
     life.run()

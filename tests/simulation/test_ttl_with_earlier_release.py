@@ -67,6 +67,7 @@ def test_one_push_shows_an_old_node_the_total_with_its_new_ttl(release_0_5: Path
     assert cluster.states() == {None}
 
 
+@pytest.mark.release
 def test_all_nodes_follow_ttl_changes_of_new_nodes(release_0_5: Path) -> None:
     """Old nodes write, delete and increment, but only their writes and deletes race with a TTL change."""
     for seed in range(10):
@@ -144,6 +145,7 @@ def test_old_node_keeps_the_increment_after_an_expired_value_was_flushed(release
     assert cluster.states() == {(b"1", 0)}
 
 
+@pytest.mark.release
 def test_nodes_converge_when_counters_restart_after_flushes(release_0_5: Path) -> None:
     for seed in range(10):
         cluster, now = MixedCluster(release_0_5, seed), 0

@@ -106,6 +106,7 @@ def test_counter_on_an_expired_key_starts_at_one_and_expires(pods: list[redis.Re
     assert all(500 < pod.ttl(key) <= 600 for pod in pods)
 
 
+@pytest.mark.release
 def test_increments_add_up_beside_an_unchanged_expiry(pods: list[redis.Redis]) -> None:
     until = int(time.time()) + 600
 
@@ -288,6 +289,7 @@ def test_large_pipeline_runs_once_and_is_answered(pods: list[redis.Redis], pairs
     assert [pod.get("runs") for pod in pods] == [b"1"] * 3
 
 
+@pytest.mark.release
 def test_client_gets_60_mib_of_replies_that_it_reads_late(servers: Servers, pods: list[redis.Redis]) -> None:
     value = b"v" * MIB
     with connected(servers.ports[0]) as client:
@@ -296,6 +298,7 @@ def test_client_gets_60_mib_of_replies_that_it_reads_late(servers: Servers, pods
         assert sum((client.read(), client.read()) == ("+OK", value) for _ in range(60)) == 60
 
 
+@pytest.mark.release
 def test_commands_past_the_backlog_limit_get_errors_and_do_not_run(
     nodes: list[RunningNode], pods: list[redis.Redis]
 ) -> None:
@@ -345,6 +348,7 @@ def test_burst_of_messages_reaches_all_pods(servers: Servers, pods: list[redis.R
         assert [numbers.result() for numbers in received] == [[*range(100)]] * 3
 
 
+@pytest.mark.release
 def test_paused_subscriber_gets_5_mb_of_messages_later(servers: Servers, pods: list[redis.Redis]) -> None:
     with ExitStack() as stack:
         subscribers = [subscribe(stack, port) for port in servers.ports[:2]]

@@ -147,6 +147,7 @@ def test_atomic_commands_are_compared_with_set_nx():
     assert rows[1][headings.index("CPU ratio to `SET NX`")] == "1.00"
 
 
+@pytest.mark.release
 def test_network_compares_each_request_with_redis():
     headings, rows = table(bench("network", *TINY_RUNS["network"]))
     assert headings[2:] == ["Redis", "ratio"]

@@ -158,6 +158,7 @@ def test_demo_ends_after_some_seconds() -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
+@pytest.mark.release
 def test_terminal_shows_a_table_in_place_and_keeps_typed_text() -> None:
     with on_a_screen([*COMMAND, "demo", "--nodes=2"], {**ENVIRON, "COLUMNS": "80"}) as screen:
         screen.wait_for("^node  HTTP and status page +Redis port  state +keys  last write  greeting$")

@@ -488,6 +488,7 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.release
 def test_sample_of_many_peers_is_checked() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers={','.join(f'127.0.0.{host}:{port}' for host in range(1, 211))}")

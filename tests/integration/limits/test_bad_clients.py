@@ -49,7 +49,7 @@ def holds(node: RunningNode, port: Port, key: bytes, value: bytes) -> bool:
     return value in send(port.number(node), port.ask([key]))
 
 
-@pytest.mark.ordinary_cases("HTTP-1047576", "Redis-1047576")
+@pytest.mark.ordinary_cases("HTTP-1047576")
 @pytest.mark.parametrize("size", [60_000, MIB - 1000])
 def test_clients_that_send_single_bytes(
     node: RunningNode, port: Port, attack: Callable[..., Attack], size: int
@@ -84,20 +84,18 @@ def test_clients_that_never_read(node: RunningNode, port: Port, attack: Callable
     write(node, port, b"", b"large", b"another")  # otherwise there is no room for all flags in one answer
 
 
-@pytest.mark.ordinary_cases("HTTP", "Redis")
-def test_a_thousand_clients_that_never_read(
-    node: RunningNode, port: Port, attack: Callable[..., Attack], is_full_run: bool
-) -> None:
+@pytest.mark.release
+def test_a_thousand_clients_that_never_read(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     """A copy of the value for each of them would take 60 MB."""
     write(node, port, b"m" * 60_000, b"medium")
     with attack(port, max_mib=40) as others, ExitStack() as stack:
         for _ in range(port.connections - 10):
             UnreadingClient(stack, port.number(node), port.ask([b"medium"]) * 100)
-        others.last(reads=200 if is_full_run else 20)
+        others.last(reads=200)
     write(node, port, b"", b"medium")
 
 
-@pytest.mark.ordinary_cases("flags", "memcached")
+@pytest.mark.ordinary_cases("flags")
 def test_clients_that_ask_for_many_values_and_never_read(
     node: RunningNode, port: Port, attack: Callable[..., Attack]
 ) -> None:

@@ -84,6 +84,7 @@ def keys_of(node: RunningNode, prefix: str) -> list[str]:
     return [*requests.get(f"{node.url}/keys", params={"prefix": prefix}, timeout=TIMEOUT_SECONDS).json()["keys"]]
 
 
+@pytest.mark.release
 def test_false_digests(node: RunningNode, attack: Callable[..., Attack]) -> None:
     with attack():
         for body in (messages.random_child_hashes(), messages.digest_of_absent_keys()):
@@ -133,10 +134,11 @@ def test_unauthenticated_messages_of_many_addresses_do_not_delay_peers(tmp_path:
         assert status_of(node.peer_port, sign(body, secret)) == 200
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("port", "target", "size", "status"),
     [
-        pytest.param("peer_port", "POST /exchange", 2**20, 400, marks=pytest.mark.release),
+        ("peer_port", "POST /exchange", 2**20, 400),
         ("client_port", "PUT /map?k=crumbs", 2**20, 201),
     ],
 )

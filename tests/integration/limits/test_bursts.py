@@ -86,11 +86,13 @@ def test_parallel_reads_with_fetch_of_node(pod: RunningNode, count: int) -> None
     assert memory_mib(pod, "VmHWM") < before + 10
 
 
+@pytest.mark.release
 def test_parallel_increments_with_fetch_of_node_count_once_each(pod: RunningNode) -> None:
     totals = [int(line.split()[1]) for line in fetch_all(f"{pod.url}/add?k=n", 1000, "POST")]
     assert sorted(totals) == [*range(1, 1001)]
 
 
+@pytest.mark.release
 def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode) -> None:
     async def read_all() -> None:
         async with AsyncClient(pod.url, timeout=60) as client:
@@ -103,6 +105,7 @@ def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode) -
         assert sockets_to(pod.client_port) < 40, "32, unless threads return theirs at the same moment"
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("pod")  # for its limit on files
 def test_connections_that_are_idle_or_never_used_keep_no_client_out() -> None:
     with RunningNode("--request-seconds=3600") as node, ExitStack() as stack:

@@ -109,6 +109,7 @@ def test_many_large_commands_at_once(node: RunningNode, attack: Attack) -> None:
         concurrently(60, lambda: send(node.redis_port, command))
 
 
+@pytest.mark.release
 def test_large_commands_wait_for_a_peer_that_hangs(nodes: list[RunningNode], attack: Attack) -> None:
     """The messages for the peer must not pile up meanwhile."""
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))

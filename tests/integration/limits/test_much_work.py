@@ -26,9 +26,7 @@ REQUESTS = {
 }
 
 
-@pytest.mark.ordinary_cases(
-    "evaluations of a large flag", "touches of a large value", "messages that ask for a large value"
-)
+@pytest.mark.ordinary_cases("touches of a large value", "messages that ask for a large value")
 @pytest.mark.parametrize(("port", "raw"), REQUESTS.values(), ids=REQUESTS.keys())
 def test_other_clients_are_served_meanwhile(
     node: RunningNode, attack: Callable[..., Attack], port: Port, raw: bytes

@@ -45,6 +45,7 @@ def test_requests_for_long_keys(node: RunningNode, attack: Callable[..., Attack]
     assert [len(key) for key in listed] == [65_007] * 10
 
 
+@pytest.mark.release
 def test_watchers_that_each_read_another_event_slowly(node: RunningNode, attack: Callable[..., Attack]) -> None:
     """A value of 1 MiB takes 6 MiB as JSON."""
     with attack(), ExitStack() as stack:

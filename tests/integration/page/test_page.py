@@ -193,10 +193,8 @@ def test_fifty_peers_fit_into_the_picture(browser: Browser, node: FakeNode) -> N
     assert all(picture["left"] <= mark["left"] and mark["right"] <= picture["right"] for mark in marks)
 
 
-@pytest.mark.ordinary_cases("360-False-3")
-@pytest.mark.parametrize(
-    "peers", [pytest.param(0, marks=pytest.mark.release), 3, pytest.param(50, marks=pytest.mark.release)]
-)
+@pytest.mark.release
+@pytest.mark.parametrize("peers", [0, 3, 50])
 @pytest.mark.parametrize(("width", "dark"), [(360, False), (1280, True)])
 def test_page_is_accessible(browser: Browser, node: FakeNode, peers: int, width: int, dark: bool) -> None:
     """By the rules of axe for contrast, names and roles, and without horizontal scrolling."""
@@ -253,6 +251,7 @@ def test_page_works_with_the_keyboard_alone(browser: Browser, node: FakeNode) ->
     assert browser.texts("#change-rows li") == [], "changes are paused"
 
 
+@pytest.mark.release
 def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNode) -> None:
     def rates() -> list[str]:
         return browser.texts(".spark b")

@@ -68,6 +68,7 @@ def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes:
     assert browser.console() == []
 
 
+@pytest.mark.release
 def test_ttl_counts_down_by_the_nodes_clock(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
@@ -144,6 +145,7 @@ def test_keys_are_listed_when_the_watcher_limit_is_reached(browser: Browser, nod
     browser.wait_for_text("#changes-state", "no changes yet")
 
 
+@pytest.mark.release
 def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
     with RunningNode("--my-pod-name=first") as node:
         browser.open(node.url)
@@ -183,6 +185,7 @@ def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
         assert browser.console() == []
 
 
+@pytest.mark.release
 def test_killed_peer_keeps_its_name_and_when_it_was_last_seen(browser: Browser) -> None:
     with cluster([[f"--my-pod-name={name}", "--gossip-interval=0.1"] for name in ("first", "second")]) as (node, peer):
         wait_until(lambda: '"name": "second"' in requests.get(f"{node.url}/peers", timeout=10).text)

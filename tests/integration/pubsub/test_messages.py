@@ -127,6 +127,7 @@ def slow_subscriber(node: RunningNode, channel: str) -> socket.socket:
     return slow
 
 
+@pytest.mark.release
 def test_publishers_at_all_nodes_are_slowed_down_and_lose_nothing() -> None:
     """The nodes share 64 KiB for messages, and each sends the longest one between short ones."""
     lengths = [20_000, 65_517, 10]

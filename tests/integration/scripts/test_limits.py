@@ -99,6 +99,7 @@ def test_each_node_stops_scripts_at_its_own_limit_and_warns(nodes: list[RunningN
     wait_until(lambda: "limit=script_time" in nodes[2].log)
 
 
+@pytest.mark.release
 def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_checks() -> None:
     stuck = "redis.log(redis.LOG_WARNING, 'stuck') return string.find(string.rep('a', 9999), '.-.-.-.-.-.-b')"
     with RunningNode("--redis-port=0") as node, ExitStack() as stack:
@@ -134,6 +135,7 @@ def test_garbage_does_not_count(nodes: list[RunningNode], scale: int, held_strin
     assert reply == [held_strings, 10**8 * scale]
 
 
+@pytest.mark.release
 def test_script_decodes_and_encodes_a_megabyte_of_json(nodes: list[RunningNode]) -> None:
     rows = [{"id": number, "name": f"user {number}", "tags": ["a", "b"]} for number in range(20_000)]
     text = json.dumps(rows, separators=(",", ":"))

@@ -96,9 +96,9 @@ def test_script_deletes_a_tag_with_more_keys_than_a_reservation_holds(is_full_ru
 
 
 @pytest.fixture(scope="module")
-def full_map(is_full_run):
+def full_map():
     """Three nodes whose map is full of sessions, so that each write evicts some."""
-    sessions = 150_000 if is_full_run else 15_000
+    sessions = 150_000
     with cluster([["--redis-port=0", f"--max-store-bytes={sessions * 100}"]] * 3) as nodes:
         with connected(nodes[0].redis_port) as client:
             for first in range(0, sessions, 1000):
@@ -107,7 +107,7 @@ def full_map(is_full_run):
         yield nodes
 
 
-@pytest.mark.ordinary_cases("SCAN")
+@pytest.mark.release
 @pytest.mark.parametrize("script", [DELETE_BY_KEYS, DELETE_BY_SCAN], ids=["KEYS", "SCAN"])
 def test_script_deletes_by_prefix_in_a_full_map_while_another_node_writes_matching_keys(full_map, script):
     keys = [f"posts:{number}" for number in range(500)]
@@ -122,7 +122,8 @@ def test_script_deletes_by_prefix_in_a_full_map_while_another_node_writes_matchi
     assert [old_values(node, keys) for node in full_map] == [0, 0, 0]
 
 
-def test_script_keeps_its_keys_for_longer_than_a_lease_beside_nodes_of_release_0_6(tmp_path_factory, is_full_run):
+@pytest.mark.release
+def test_script_keeps_its_keys_for_longer_than_a_lease_beside_nodes_of_release_0_6(tmp_path_factory):
     script = """
         local function now() local time = redis.call('TIME') return time[1] + time[2] / 1e6 end
         local ends_at = now() + ARGV[1]
@@ -140,7 +141,7 @@ def test_script_keeps_its_keys_for_longer_than_a_lease_beside_nodes_of_release_0
         ]
         wait_until(lambda: are_in_sync(nodes))
         slow, other = (stack.enter_context(connected(node.redis_port)) for node in nodes[:2])
-        slow.send([("EVAL", script, 1, "list", 15 if is_full_run else 3)])
+        slow.send([("EVAL", script, 1, "list", 15)])
         wait_until(lambda: "text=running" in nodes[0].log)
         assert other.ask("EVAL", "return redis.call('INCR', KEYS[1])", 1, "unrelated") == 1
         wait_until(lambda: isinstance(other.ask("APPEND", "list", "fast "), int), 60)

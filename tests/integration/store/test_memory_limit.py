@@ -88,17 +88,14 @@ def write_counters(node: RunningNode) -> Callable[[Names], object]:
     return write
 
 
+@pytest.mark.ordinary_cases("HTTP values that expire")
 @pytest.mark.parametrize(
     ("write_to", "part"),
     [
-        pytest.param(lambda node: write_sessions(node, 0), 4, id="sessions", marks=pytest.mark.release),
-        pytest.param(
-            lambda node: write_sessions(node, 86_400), 8, id="sessions that expire", marks=pytest.mark.release
-        ),
-        pytest.param(write_cached_counters, 16, id="counters of memcached clients", marks=pytest.mark.release),
-        pytest.param(
-            lambda node: write_values(node, 86_400), 16, id="HTTP values that expire", marks=pytest.mark.release
-        ),
+        pytest.param(lambda node: write_sessions(node, 0), 4, id="sessions"),
+        pytest.param(lambda node: write_sessions(node, 86_400), 8, id="sessions that expire"),
+        pytest.param(write_cached_counters, 16, id="counters of memcached clients"),
+        pytest.param(lambda node: write_values(node, 86_400), 16, id="HTTP values that expire"),
         pytest.param(write_counters, 16, id="HTTP counters"),
     ],
 )

@@ -156,17 +156,16 @@ def rollout(day):
     assert [day.applications[0].call(cached, "morning", "anew") for cached in ("page", "report")] == ["anew"] * 2
 
 
+@pytest.mark.release
 @pytest.mark.early
-def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_rollout(
-    packages, is_full_run, tmp_path_factory
-):
+def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_rollout(packages, tmp_path_factory):
     with ExitStack() as stack:
         day = Day(stack, packages, check_out("0.10.0", tmp_path_factory))
         upgrade_adds_cache_prefixes(day)
         day.work("morning")
         day.check("morning")
         sidecar_restarts(day)
-        for number in range(11 if is_full_run else 0):
+        for number in range(11):
             sidecar_restarts_again(day, f"restart-{number}")
         pod_hangs(day)
         rollout(day)

@@ -136,6 +136,7 @@ def settings_of(document):
     return {variable["name"]: variable["value"] for variable in env if "value" in variable}
 
 
+@pytest.mark.release
 def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_workload(tmp_path):
     listed = re.findall(r"^\| `([a-z-]+)` \|", KUSTOMIZE_PAGE, re.MULTILINE)
     assert {*listed, "secured"} == {folder.name for folder in (KUSTOMIZE / "components").iterdir()}
@@ -191,6 +192,7 @@ def test_network_policy_allows_only_the_peer_port_the_health_port_and_mesh_tunne
     assert policy["spec"]["policyTypes"] == ["Ingress"]
 
 
+@pytest.mark.ordinary_cases("0.6.0-new_settings1")
 @pytest.mark.parametrize(
     ("release", "new_settings"), [("0.5.0", ("PEER_ADMISSION", "BOOTSTRAP_POLICY")), ("0.6.0", ())]
 )

@@ -12,6 +12,8 @@ from tests.packaging.docs.markdown import examples
 from tests.packaging.release.checkout import VERSION
 from tests.support.nodes import ROOT, RunningNode
 
+pytestmark = pytest.mark.release
+
 APPLICATION_TEST = """
 def test_application(gossipcar) -> None:
     gossipcar.client.put("colour", "blue")
@@ -50,7 +52,6 @@ def test_installed_package_has_the_command_and_the_fixture(packages: Path, tmp_p
     assert "1 passed" in tests.stdout, tests.stdout
 
 
-@pytest.mark.release
 def test_readme_installs_the_command_and_the_client(tmp_path: Path) -> None:
     subprocess.run(["git", "clone", "-q", ROOT, tmp_path], check=True)
     steps = [example for example in examples() if ".venv/" in example.command and "pytest" not in example.command]

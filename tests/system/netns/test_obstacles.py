@@ -340,6 +340,7 @@ def assert_starts_and_warns(new: HostNode) -> None:
     wait_until(lambda: "ready, but the map may be incomplete" in new.log, what="the warning")
 
 
+@pytest.mark.release
 def test_denial_at_the_tcp_level_counts_for_the_alert_about_the_peer_port(deployment):
     deployment.proxies(Proxy.FORWARDS_TCP)
     deployment.install()
@@ -387,7 +388,7 @@ class Traffic:
             self.replies["+OK" if count == number else count] += 1
 
 
-@pytest.mark.ordinary_cases("TCP-all-1")
+@pytest.mark.ordinary_cases("TCP-all-3")
 @pytest.mark.alone
 @pytest.mark.parametrize(("wait", "replicas"), [("all", 3), ("majority", 3), ("all", 1)])
 @pytest.mark.parametrize("proxy", [Proxy.FORWARDS_HTTP, Proxy.FORWARDS_TCP], ids=["HTTP", "TCP"])
