@@ -43,7 +43,7 @@ def scale(is_full_run: bool) -> int:
 
 
 def ask(node: RunningNode, *words: bytes | str | int) -> object:
-    with connected(node.redis_port) as client:
+    with connected(node.redis_port, 120) as client:  # a script may queue behind a hundred others
         return client.ask(*words)
 
 
