@@ -116,7 +116,8 @@ def test_requests_with_very_many_keys(
     """They are answered or refused."""
     raw = port.ask([b"kept"] * count)
     with attack(port):
-        for answer in concurrently(8 if is_full_run else 2, partial(send, port.number(node), raw)):
+        # The memcached port returns four million values, which takes minutes on a slow machine.
+        for answer in concurrently(8 if is_full_run else 2, partial(send, port.number(node), raw), seconds=600):
             assert SERVED in answer or port.refusal.match(answer)
 
 

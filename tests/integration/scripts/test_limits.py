@@ -42,8 +42,8 @@ def scale(is_full_run: bool) -> int:
     return 10 if is_full_run else 1
 
 
-def ask(node: RunningNode, *words: bytes | str | int) -> object:
-    with connected(node.redis_port, 120) as client:  # a script may queue behind a hundred others
+def ask(node: RunningNode, *words: bytes | str | int, seconds: float = 20) -> object:
+    with connected(node.redis_port, seconds) as client:
         return client.ask(*words)
 
 
@@ -170,7 +170,9 @@ def test_many_scripts_at_the_memory_limit_fit_into_the_nodes_memory(scale: int) 
     with cluster([["--redis-port=0"]] * 3, fast_gossip=False) as nodes, ThreadPoolExecutor(12 * scale) as pool:
         before = peak_mebibytes(nodes[0])
         sizes = [240, 1_000] * 6 * scale
-        replies = [*pool.map(lambda n: ask(nodes[0], "EVAL", script, 1, f"k{n}", sizes[n]), range(len(sizes)))]
+        replies = [
+            *pool.map(lambda n: ask(nodes[0], "EVAL", script, 1, f"k{n}", sizes[n], seconds=120), range(len(sizes)))
+        ]
         assert_below(peak_mebibytes(nodes[0]) - before, 80, "MiB of growth of the peak memory")
         assert 1 in replies
         for number, reply in enumerate(replies):

@@ -29,7 +29,7 @@ node disconnects slow clients, so a read must not depend on those disconnects.""
 MAX_LOG_LINES = 12
 """Maximum number of log lines that an attack may cause. The node logs one line per kind of fault and minute."""
 
-TIMEOUT_SECONDS = 600.0
+TIMEOUT_SECONDS = 120.0
 """Timeout, in seconds, for each wait in these tests. It is reached only if the node hangs or the machine is very
 busy."""
 
