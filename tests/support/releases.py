@@ -58,7 +58,8 @@ def check_out(version: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Returns a temporary folder with the source code of a release. Skips the test if git cannot provide it."""
     # All tests and workers of a run share the folder, so that the code is compiled only once.
     base = tmp_path_factory.getbasetemp()
-    folder = (base.parent if base.name.startswith("popen-") else base) / f"release-{version}"
+    is_worker = base.name.startswith("popen-")  # not PYTEST_XDIST_WORKER, which a nested run inherits
+    folder = (base.parent if is_worker else base) / f"release-{version}"
     if not folder.exists():
         draft = tmp_path_factory.mktemp("checkout")
         write_release(version, draft, "gossipcar.py", "gossip")

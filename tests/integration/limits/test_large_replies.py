@@ -45,7 +45,6 @@ def readers(is_full_run: bool) -> int:
     return 400 if is_full_run else 40
 
 
-@pytest.mark.release
 def test_crowd_reads_a_large_hash(node: RunningNode, readers: int) -> None:
     with ExitStack() as stack:
         clients = [stack.enter_context(connected(node.redis_port, seconds=120)) for _ in range(readers)]

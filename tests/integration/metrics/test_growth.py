@@ -19,11 +19,6 @@ from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.resp import connected
 
 
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    if "scale" in metafunc.fixturenames:
-        metafunc.parametrize("scale", [1, 10] if metafunc.config.getoption("--full") else [1])
-
-
 def samples(nodes: Sequence[RunningNode]) -> dict[str, float]:
     """Scrapes the nodes, and returns the value of each series, named as Prometheus would."""
     found = {}
@@ -63,6 +58,7 @@ def doctor_at(node: RunningNode, *flags: str) -> DoctorReport:
 
 
 @pytest.mark.release
+@pytest.mark.parametrize("scale", [1, 10])
 def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: Path) -> None:
     key, field = "index:queue:7f3a9c0d5e1b4862", b"x" * 9_950 * scale
     with (
@@ -90,6 +86,7 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
 
 
 @pytest.mark.release
+@pytest.mark.parametrize("scale", [1, 10])
 def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: int, tmp_path: Path) -> None:
     """The sessions take 30 % of the map, and the pages 45 %, then 55 %, then 75 %."""
     size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380

@@ -1,6 +1,7 @@
 """An application's ordinary day: all its uses share one map of three nodes, through the usual faults.
 
 To add a use, put its code into `web_application.py`, change its data in `Day.work`, and check it in `Day.check`.
+Then run this file with `--full`.
 """
 
 from concurrent.futures import ThreadPoolExecutor

@@ -77,11 +77,11 @@ def missing_at(node: RunningNode, written: dict[str, str]) -> Iterator[str]:
         if response.status_code in (200, 404):
             yield from {f"{key}={written[key]}" for key in some} - {*response.text.splitlines()}
         else:
-            yield f"unknown, because a read got {response.status_code}: {response.text}"
+            yield f"{node.url} refused a read with {response.status_code}: {response.text}"
 
 
 def missing_after(nodes: Sequence[RunningNode], written: dict[str, str], seconds: float = 5.0) -> list[str]:
-    """Return what is missing at a node, once nothing is or this much time has passed."""
+    """Returns the missing writes and refused reads, as soon as there are none or this much time has passed."""
     deadline = time.monotonic() + seconds
     while missing := [line for node in nodes for line in missing_at(node, written)]:
         if time.monotonic() > deadline:
