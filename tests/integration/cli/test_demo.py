@@ -138,6 +138,7 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         assert (demo.process.stderr.read(), demo.nodes_up()) == ("", [])
 
 
+@pytest.mark.ordinary_cases("2")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_ends_the_demo_and_its_nodes(number: signal.Signals) -> None:
     with running_demo(stdin=subprocess.DEVNULL) as demo:

@@ -72,6 +72,7 @@ def test_400_partial_requests_keep_no_client_out_and_release_their_threads(begun
         wait_until(lambda: len([*threads.iterdir()]) <= before + 2, 30)
 
 
+@pytest.mark.release
 def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:
     def metrics() -> str:
         return requests.get(f"{node.peer_url}/metrics", timeout=10).text

@@ -67,6 +67,7 @@ def open_connections(stack: ExitStack, node: RunningNode, count: int) -> None:
         assert client.recv(1000).startswith(b"HTTP/1.1 404 ")
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("pod")  # for its limit on files
 def test_open_connection_takes_under_32_kib() -> None:
     with RunningNode() as node, ExitStack() as stack:

@@ -41,6 +41,7 @@ def test_other_clients_are_served_meanwhile(
         assert not port.refusal.search(answer)
 
 
+@pytest.mark.release
 def test_flags_are_read_again_by_a_hundred_providers(node: RunningNode, attack: Callable[..., Attack]) -> None:
     """Each provider in a browser does so after a change. The limit is 10,000 flags."""
     send(node.client_port, FLAGS.write(b"large", b"on") + b"".join(FLAGS.write(b"%d" % n, b"on") for n in range(9998)))

@@ -230,6 +230,7 @@ def test_every_recipe_is_tested() -> None:
     assert sorted(titles) == sorted(elsewhere + here)
 
 
+@pytest.mark.release
 def test_shared_configuration_is_right_wherever_its_stream_breaks(packages, node) -> None:
     breaks = [(0, ""), (1, "a"), (2, "b"), (4, "c"), (4, "d"), (1, "")]
     """For each connection, the number of events after which it breaks, and the key that is then deleted."""

@@ -27,6 +27,7 @@ def lint(*command: str, text: str = "") -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
+@pytest.mark.release
 def test_workflow_is_valid_and_safe() -> None:
     lint("check-jsonschema", "--builtin-schema", "vendor.github-workflows", str(PATH))
     lint("zizmor", "--offline", "--no-progress", str(PATH))

@@ -206,6 +206,7 @@ def test_one_thread_or_task_keeps_2000_keys(client, other, key):
     wait_until(lambda: workers() == 0)
 
 
+@pytest.mark.release
 def test_polled_subscription_reconnects_and_awaits_on_gap(pods, key):
     with connect("AsyncClient", pods.nodes[0]) as client:
         on_gap = partial(client.target.publish, key, "after the gap")
