@@ -89,7 +89,6 @@ class PortLayer:
             responder=sync.new_responder(keyspace.atomic.participant, self.status.public_stats),
             signer=credentials.signer,
             admission=sync.admission,
-            is_current=sync.initiator.is_current,
             metrics=context.metrics,
             faults=context.faults,
         )

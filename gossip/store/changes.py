@@ -100,15 +100,6 @@ class Changes:
             if dropped.number == self._large_number:
                 self._large_bytes = 0
 
-    def reset(self) -> None:
-        """Empties the log and skips a sequence number, so that watchers must reread the map."""
-        with self._lock:
-            self.latest += 1
-            self._changes.clear()
-            self._trackers.drop(*self._trackers.active)
-            self._bytes = self._large_bytes = 0
-        self.notify()
-
     def take_watched_range(self, is_watched: Callable[[bytes], bool]) -> tuple[int, int]:
         """Returns (after, latest): each change of a watched key since the last call has a number in (after, latest].
 
@@ -164,7 +155,7 @@ class Changes:
         return self._trackers.are_crowded
 
     def is_tracking(self, tracker: Tracker) -> bool:
-        """Returns False if the tracker has missed changes, because memory ran out or the log was reset."""
+        """Returns False if the tracker has missed changes, because memory ran out."""
         return tracker in self._trackers.active
 
     def take_tracked(self, tracker: Tracker) -> tuple[int, Iterator[tuple[bytes, Write]]]:

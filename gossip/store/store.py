@@ -90,7 +90,7 @@ class Store:
         self.expiry = Expiry(table, self.tombstones, self.capacity, counters, self.changes)
         self.cache = LruEvictor(table, self._lru, self.census, self.capacity, self.expiry, counters.shards)
         self.counters = Counters(table, counters, self.expiry, self.capacity, self.cache)
-        self.maintenance = Maintenance(table, counters, self.expiry, self.cache, self.changes)
+        self.maintenance = Maintenance(table, counters, self.expiry, self.cache)
         self.clock_repair = ClockRepair(table, counters, self.cache, self.maintenance)
         self._ttl_changer = TtlChanger(table, counters.shards)
         self.listing = KeyListing(table, self._counter_keys)

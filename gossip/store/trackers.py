@@ -46,12 +46,11 @@ class Trackers:
         """Has a new tracker follow the changes from now on."""
         self.active[tracker] = None
 
-    def drop(self, *trackers: Tracker) -> None:
-        """Ends trackers, and frees their memory. A tracker may be dropped twice."""
-        for tracker in trackers:
-            self.active.pop(tracker, None)
-            tracker.changed.clear()
-            self._grow(tracker, -tracker.memory_bytes)
+    def drop(self, tracker: Tracker) -> None:
+        """Ends a tracker, and frees its memory. A tracker may be dropped twice."""
+        self.active.pop(tracker, None)
+        tracker.changed.clear()
+        self._grow(tracker, -tracker.memory_bytes)
 
     def note(self, key: bytes, entry: Entry) -> None:
         """Notes a change of a client's key."""

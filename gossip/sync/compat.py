@@ -14,6 +14,7 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | restrain itself while it copies the map | 0.10 | ignores its watermarks meanwhile (`bootstrap/restraint.py`) |
 | name its pod to another cluster | 0.11 | goes by the names in its `/peers` (`bootstrap/renames.py`) |
 | tell its gaps, and which map it has | 0.12 | compares sync windows with it (`staleness.py`) |
+| withdraw the GC watermark of a wrong clock | 0.13 | removes no value with a TTL for it (`doubt.py`) |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
 change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained
@@ -43,6 +44,11 @@ def gc_watermark_of(sender: NodeMeta) -> GcWatermark:
         return sender.gc_watermark
     # Messages without a sync window, such as acks, have no watermark in any release.
     return GcWatermark(until=0, legacy_until=NEVER if sender.sync_window.until else 0)
+
+
+def had_clock_ahead(sender: NodeMeta) -> bool:
+    """Returns whether a peer has expired values by a clock that was ahead, as far as its GC watermark shows that."""
+    return gc_watermark_of(sender).until > sender.time
 
 
 def history_of(sender: NodeMeta) -> History:

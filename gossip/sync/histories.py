@@ -93,5 +93,9 @@ class HistoryRules:
         last_sync, their_last_sync = self.last_sync(one.history), self.last_sync(other.history, grace_periods=2)
         if last_sync == other.history.gap_start or last_sync == their_last_sync == one.history.gap_start:
             return False  # they share the gap, because one has copied the other's entries
-        remembers_since = max(their_last_sync - self._lifetime * STALE_AFTER, other.gc_watermark + self._margin_micros)
-        return other.history.founded <= last_sync < remembers_since
+        return other.history.founded <= last_sync < self.remembers_since(other)
+
+    def remembers_since(self, side: Side) -> UnixMicros:
+        """Returns the time since which a node still has the tombstones of all deletes, with a margin."""
+        by_age = self.last_sync(side.history, grace_periods=2) - int(self._lifetime * STALE_AFTER)
+        return max(by_age, side.gc_watermark + self._margin_micros)

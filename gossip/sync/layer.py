@@ -88,6 +88,7 @@ class SyncLayer:
         """Does one second's upkeep."""
         self.bootstrap.advance()
         self.bootstrap.reads.end_overdue_hold()
+        self.metadata.staleness.tick()
         self.stranded.check()
         self.broker.tick()
 

@@ -7,15 +7,20 @@ Nodes drop tombstones after `TOMBSTONE_TTL`, and earlier if there are many. A no
     Monday 21:00     `old` is deleted at node A.
     Tuesday 10:00    `new` is written at B.
     Tuesday 21:00    A drops the tombstone of `old`.
-    Wednesday 00:00  B is connected again. It is stale, so it drops everything but `new`. Then both have the same map.
+    Wednesday 00:00  B is connected again. It is stale, and A lacks `old`, so B removes `old`. It gives `new` to A.
 
 Each message has its sender's `History` and GC watermark, which `histories.py` compares. A sync is *recent* while peers
 must still have the tombstones of all deletes since then: 225 s by default. A *gap* is a longer time without a sync.
+A peer is *current* if this node is stale compared with it.
 
 Invariants:
 
-- Stale nodes reset: a node is stale if its last sync was before the deletes that a peer remembers, and their entries
-  differ. It drops all but its own writes since that sync, and copies the map again. Peers refuse its older entries.
+- The verdict: a node is stale if its last sync was before the deletes that a peer remembers, and their entries differ.
+  Peers refuse its older entries. The verdict rests on clocks, so it removes nothing by itself.
+- Removal needs proof: a stale node *doubts* its old values (`doubt.py`), and removes one only if a current peer shows
+  that it lacks the key. To such a peer, it sends the history of a new node, which no release takes for stale.
+- The map survives the peer: all other peers get the doubted values, with this node's true history. The doubt ends with
+  a complete sync with a current peer, or with any peer once the bootstrap has stopped waiting.
 - Only the same map counts: a node that has a map is stale only compared with a peer that has the same
   `History.founded`, which spreads by complete syncs alone. So a node that has never had a map removes nothing from it.
 - Gaps end slowly: a sync can't show that a gap hid no deletes, because both nodes may have been cut off. So nodes that
@@ -27,15 +32,18 @@ Releases up to 0.11 send a `SyncWindow` instead of a history. It has no gap, and
 
 import logging
 import threading
+from dataclasses import dataclass
 from datetime import datetime, timezone
 
 from gossip.clock import MICROS, UnixMicros
 from gossip.store.entries.entry import NEVER
+from gossip.store.hooks import Items
 from gossip.store.store import Store
 from gossip.sync import compat
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
+from gossip.sync.doubt import Doubt
 from gossip.sync.histories import NO_GAP, Gap, HistoryRules, Side
-from gossip.sync.wire.messages import History, NodeMeta, SyncWindow
+from gossip.sync.wire.messages import GcWatermark, History, NodeMeta, SyncWindow
 
 log = logging.getLogger("gossipcar.gossip")
 
@@ -44,14 +52,38 @@ def _with_gap(history: History, gap: Gap) -> History:
     return History(history.founded, history.synced, *(() if gap == NO_GAP else gap))
 
 
+@dataclass
+class _Verdict:
+    """One time that this node has turned out stale."""
+
+    doubt: Doubt
+    peer: NodeMeta
+    at: UnixMicros
+    last_sync: UnixMicros
+    gc_watermark: UnixMicros
+    """This node's GC watermark before it adopted the peer's, which would undo the verdict."""
+    logged_keys: int | None = None
+
+    @property
+    def cause(self) -> str:
+        seconds = (self.at - self.last_sync) / MICROS
+        return (
+            f"it was out of sync for {seconds:.0f} s, so it may have missed deletes that the peer "
+            f"{self.peer.node_id:016x} no longer remembers"
+        )
+
+    def log_removals(self) -> None:
+        if self.logged_keys != self.doubt.removed_keys:
+            self.logged_keys = self.doubt.removed_keys
+            log.warning("removed keys that its peers lack", extra={"keys": self.logged_keys, "because": self.cause})
+
+
 class StalenessGuard:
     """Keeps this node's history, and decides whether this node or a peer is stale. Safe to use from any thread."""
 
     def __init__(self, store: Store, bootstrap: Bootstrap) -> None:
-        self.warning = ""
-        """A sentence about the latest time that this node was stale; empty if it never was."""
-        self.resets = 0
-        """How often this node has dropped its entries. A comparison that began before a reset shows nothing."""
+        self.epoch = 0
+        """Grows when this node doubts further values. A comparison that began in an earlier epoch may miss them."""
         self._store = store
         self._wall = store.clock.wall
         self._bootstrap = bootstrap
@@ -62,10 +94,57 @@ class StalenessGuard:
         """Its `founded` is 0 until a complete sync in which one of the two nodes has a map."""
         self._own_until: UnixMicros = 0
         """This node's latest timestamp when its last complete sync began."""
-        self._reset_by: Side | None = None
-        """The peer that last made this node stale, as it was then."""
+        self._verdict: _Verdict | None = None
+        """The verdict whose doubt has not ended yet."""
+        self._latest_verdict: _Verdict | None = None
 
     # Questions
+
+    @property
+    def warning(self) -> str:
+        """A sentence about the latest time that this node was stale; empty if it never was."""
+        if not (verdict := self._latest_verdict):
+            return ""
+        when = datetime.fromtimestamp(verdict.at // MICROS, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+        keys = verdict.doubt.removed_keys
+        return (
+            f"at {when}, the node found that {verdict.cause}; it has removed {keys} {'key' if keys == 1 else 'keys'} "
+            "that its peers lack; see docs/runbook.md#a-pod-was-stale"
+        )
+
+    @property
+    def doubt(self) -> Doubt | None:
+        """The values that this node doubts; None unless it is stale."""
+        return verdict.doubt if (verdict := self._verdict) else None
+
+    def doubt_towards(self, peer: NodeMeta) -> Doubt | None:
+        """Returns `doubt` if a peer is current; otherwise None."""
+        if not (verdict := self._verdict):
+            return None
+        # A sync with this node changes the history of the verdict's peer, but not what that peer knows.
+        has_kept_map = compat.history_of(peer).founded == compat.history_of(verdict.peer).founded
+        is_current = (peer.node_id == verdict.peer.node_id and has_kept_map) or self._is_stale(peer)
+        return verdict.doubt if is_current else None
+
+    @property
+    def gc_watermark(self) -> UnixMicros:
+        """The GC watermark that peers get. It is 0 after a wrong clock has expired values, so that none turns stale."""
+        if self._store.expiry.has_expired_early:
+            return 0
+        return verdict.gc_watermark if (verdict := self._verdict) else self._store.tombstones.gc_watermark
+
+    def gc_watermark_of(self, peer: NodeMeta) -> GcWatermark:
+        """Returns a peer's GC watermark, as 0 while the peer's clock is too far ahead."""
+        watermark = compat.gc_watermark_of(peer)
+        return watermark._replace(until=0) if peer.time > self._store.table.max_time else watermark
+
+    def has_same_map(self, peer: NodeMeta) -> bool:
+        """Returns whether this node and a peer have both had a complete copy of one map."""
+        return 0 < self.history.founded == compat.history_of(peer).founded
+
+    def new_history(self) -> History:
+        """Returns the history of a node that has just begun to copy the map."""
+        return History(founded=0, synced=self._wall())
 
     @property
     def history(self) -> History:
@@ -100,8 +179,6 @@ class StalenessGuard:
         if self._rules.is_recent(self._rules.last_sync(history)) or not (peer.history or history.founded):
             return None
         own, theirs = self._sides(peer)
-        if self._reset_by and not own.history.founded and self._wall() < self._copy_began + self._rules.grace_micros:
-            own = self._reset_by  # or two nodes that have just reset would give each other their old entries back
         if not compat.resets_for_gc_watermark(peer):
             own = own._replace(gc_watermark=0)
         is_stale = self._rules.is_stale(theirs, own, by_last_sync_alone=not peer.history)
@@ -111,35 +188,48 @@ class StalenessGuard:
         return self._rules.is_stale(*self._sides(peer), by_last_sync_alone=not peer.history)
 
     def _sides(self, peer: NodeMeta) -> tuple[Side, Side]:
-        own = self._rules.side(self.history, self._store.tombstones.gc_watermark)
-        return own, self._rules.side(compat.history_of(peer), compat.gc_watermark_of(peer).until)
+        own = self._rules.side(self.history, self.gc_watermark)
+        return own, self._rules.side(compat.history_of(peer), self.gc_watermark_of(peer).until)
 
     # Events
 
     def on_message(self, peer: NodeMeta, brings_copy: bool) -> None:
-        """Resets this node if it is stale compared with a message's sender.
+        """Begins a doubt if this node is stale compared with a message's sender.
 
         Call it before the message is merged. `brings_copy` says whether it is part of a sync, and has entries.
         """
         if self.history.founded and self._rules.is_recent(self._rules.last_sync(self._history)):
             return  # almost every message takes this path
         with self._lock:
+            if self._verdict:
+                if doubt := self.doubt_towards(peer):
+                    doubt.extend(self._rules.remembers_since(self._sides(peer)[1]))
             # After a pause, the peer may only be ahead with its sweep. The fingerprint sweeps here, so ask again.
-            if self._is_stale(peer) and self._store.fingerprint() != peer.fingerprint and self._is_stale(peer):
-                self._reset(peer)
-            if brings_copy and not self.history.founded and not self.stale_since(peer):
-                # A copy that makes progress counts as a sync, or a slow one would start again and again.
+            elif self._is_stale(peer) and self._store.fingerprint() != peer.fingerprint and self._is_stale(peer):
+                self._begin_doubt(peer)
+            elif brings_copy and not self.history.founded and not self.stale_since(peer):
+                # A copy that makes progress counts as a sync, or a slow one would make this node stale.
                 own, theirs = self._history._replace(synced=self._wall()), self._sides(peer)[1].history
                 starts, ends = zip(self._rules.gap_of(own), self._rules.gap_of(theirs), strict=True)
                 self._history = _with_gap(own, self._shared(Gap(min(starts), max(ends)), peer))
 
-    def on_in_sync(self, peer: NodeMeta, started: UnixMicros) -> None:
+    def on_merged(self, peer: NodeMeta, entries: Items) -> None:
+        """Notes that a peer's entries were merged. Another stale node may have brought removed values back."""
+        if (doubt := self.doubt) and not self.doubt_towards(peer) and any(doubt.covers(*item) for item in entries):
+            self.epoch += 1
+
+    def on_in_sync(self, peer: NodeMeta, started: UnixMicros | None) -> None:
         """Records a complete sync with a peer. If they had different maps, the history of the older map goes on.
 
-        `started` is this node's latest timestamp when the sync began: the peer got all of its writes up to then.
+        `started` is this node's latest timestamp when the sync began: the peer got all of its writes up to then. It
+        is None if this node only knows that it has got the peer's entries.
         """
         with self._lock:
             own, theirs = (side.history for side in self._sides(peer))
+            if self.doubt_towards(peer):
+                own = self.new_history()
+            elif self._verdict and self._bootstrap.phase is Phase.COPYING:
+                return
             if not (own.founded or theirs.founded):
                 return
             founded, wall = min(own.founded or NEVER, theirs.founded or NEVER), self._wall()
@@ -153,7 +243,21 @@ class StalenessGuard:
                 gap = Gap(max(gap.start for gap in gaps), min(gap.end for gap in gaps))
             else:
                 gap = self._shared(min(self._rules.gap_of(own), self._rules.gap_of(theirs)), peer)
-            self._history, self._own_until = _with_gap(history, gap), started
+            self._history = _with_gap(history, gap)
+            verdict, self._verdict = self._verdict, None
+            if verdict:
+                verdict.log_removals()
+            self._store.expiry.on_synced()
+            if started is not None:
+                self._own_until = started
+                if self._rules.is_recent(self._rules.last_sync(self._history)):
+                    self._store.expiry.renewals.on_synced(started)
+
+    def tick(self) -> None:
+        """Logs the removals so far, if the bootstrap has ended before the doubt."""
+        with self._lock:
+            if self._verdict and self._bootstrap.is_ready:
+                self._verdict.log_removals()
 
     def _shared(self, gap: Gap, peer: NodeMeta) -> Gap:
         """Returns the form of a gap that this node shares with a peer.
@@ -162,26 +266,14 @@ class StalenessGuard:
         """
         return gap if peer.history else self._rules.without_first_grace_period(gap)
 
-    def _reset(self, peer: NodeMeta) -> None:
-        """Drops this node's old entries, and starts a new copy of the map."""
-        store, now = self._store, self._wall()
-        seconds = (now - self._rules.last_sync(self._history)) / MICROS
-        self._bootstrap.restart()  # first, so that no client reads an empty map
-        keys_before, self._own_until = store.key_count, self.own_until
-        store.maintenance.drop_before(store.clock.latest, self._own_until)
-        self._history, self._copy_began, self._reset_by = History(founded=0, synced=now), now, self._sides(peer)[1]
-        self.resets += 1
-
-        keys = max(0, keys_before - store.key_count)  # clients may write meanwhile
-        cause = (
-            f"it was out of sync for {seconds:.0f} s, so it may have missed deletes that the peer "
-            f"{peer.node_id:016x} no longer remembers"
-        )
-        log.warning(
-            "dropped the local replica", extra={"keys": keys, "because": cause, "so": "it copies the map again"}
-        )
-        when = datetime.fromtimestamp(now // MICROS, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
-        self.warning = (
-            f"at {when}, the node dropped {keys} {'key' if keys == 1 else 'keys'} to copy its peers' map, because "
-            f"{cause}; see docs/runbook.md#a-pod-has-dropped-its-replica"
-        )
+    def _begin_doubt(self, peer: NodeMeta) -> None:
+        """Doubts this node's old values, and holds reads until they are compared with a current peer's."""
+        last_sync, self._own_until = self._rules.last_sync(self._history), self.own_until
+        until = self._rules.remembers_since(self._sides(peer)[1])
+        doubt = Doubt(self._store, until, self._own_until, spares_ttls=compat.had_clock_ahead(peer))
+        # The syncs of a grace period must not come to count while the doubt lasts.
+        self._history = History(self.history.founded, last_sync)
+        self._verdict = self._latest_verdict = _Verdict(doubt, peer, self._wall(), last_sync, self.gc_watermark)
+        self.epoch += 1
+        self._bootstrap.restart()
+        log.info("comparing its map with its peers'", extra={"because": self._verdict.cause})

@@ -1,22 +1,27 @@
 """A simulated cluster whose nodes can be disconnected, and whose time can pass."""
 
 import random
+from collections import Counter
 
 from gossip.clock import MICROS, HybridClock
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
 from gossip.sync.histories import GRACE_SECONDS
 from gossip.sync.peers.membership import Membership
+from gossip.sync.wire.messages import MESSAGE_BUDGET
 from tests.support.fakes import FakeWallClock, WholeExchanges, items_of, make_bootstrap, make_protocol, over_the_wire
 
 TTL_SECONDS = 100
+LIMITS = StoreLimits(tombstone_micros=TTL_SECONDS * MICROS)
 
 
 class Cluster:
     """Nodes that share one fake clock, and sync only when a test tells them to."""
 
-    def __init__(self, nodes: int, limits: StoreLimits = StoreLimits(tombstone_micros=TTL_SECONDS * MICROS)) -> None:  # noqa: B008
-        self.limits = limits
+    def __init__(self, nodes: int, limits: StoreLimits = LIMITS, budget: int = MESSAGE_BUDGET) -> None:
+        self.limits, self.budget = limits, budget
+        self.leads = Counter()
+        """By node: the seconds by which its clock is ahead."""
         self.wall = FakeWallClock()
         self.stores: list[Store] = []
         self.bootstraps = []
@@ -26,16 +31,18 @@ class Cluster:
 
     def add(self) -> int:
         """Adds an empty node, and returns its index."""
-        store = Store(len(self.stores) + 1, HybridClock(self.wall), self.limits)
+        node = len(self.stores)
+        store = Store(node + 1, HybridClock(lambda: self.wall.now + self.leads[node] * MICROS), self.limits)
         self.stores.append(store)
         self.bootstraps.append(make_bootstrap(Membership(list, (), random.Random(1))))
-        self.exchanges.append(make_protocol(store, bootstrap=self.bootstraps[-1]))
-        return len(self.stores) - 1
+        self.exchanges.append(make_protocol(store, budget=self.budget, bootstrap=self.bootstraps[-1]))
+        return node
 
-    def pass_seconds(self, seconds: int) -> None:
+    def pass_seconds(self, seconds: int, paused=()) -> None:
         self.wall.now += seconds * MICROS
-        for store in self.stores:
-            store.remove_expired()
+        for node, store in enumerate(self.stores):
+            if node not in paused:
+                store.remove_expired()
 
     def sync(self, here: int, there: int) -> None:
         self.exchanges[here].sync_with(over_the_wire(self.exchanges[there]))

@@ -155,6 +155,25 @@ def test_node_goes_on_when_its_clock_is_right_again(corrected: World) -> None:
     assert corrected.in_sync()
 
 
+def test_repair_shortens_only_the_ttls_that_the_wrong_clock_has_set() -> None:
+    world = World(2, seed=1, interval=30.0)
+    lone, successor = world.nodes
+    world.network.split([0])
+    lone.skew = 2 * HOUR
+    for key in (b"ahead", b"renewed"):
+        lone.store.write(key, b"1", encode_attributes(EPOCH + (7200 + 3600) * MICROS))
+    lone.store.remove_expired()
+    lone.skew = 0
+    world.run(60)
+    lone.store.write(b"later", b"1", encode_attributes(EPOCH + 5400 * MICROS))
+    lone.store.set_expiry(b"renewed", EPOCH + 5400 * MICROS)
+    lone.store.counters.add(b"counter", 1, encode_attributes(EPOCH + 5400 * MICROS))
+    world.network.heal()
+    world.run(10)
+    found = [successor.store.get(key) for key in (b"ahead", b"renewed", b"later", b"counter")]
+    assert [entry and (entry.expires_at - EPOCH) // MICROS for entry in found] == [3600, 5400, 5400, 5400]
+
+
 def test_clock_that_is_behind_for_a_moment_costs_nothing() -> None:
     """All nodes run on one machine, so no peer shows that the clock is wrong."""
     world = World(3, seed=1)

@@ -13,6 +13,7 @@ import requests
 from gossip.config.settings import SettingError
 from gossip.node import Node
 from tests.support.commands import run_command
+from tests.support.fakes import discard
 from tests.support.nodes import wait_until
 from tests.unit.whole_node import get_from_client_port, make_node, running
 
@@ -113,7 +114,7 @@ def test_requests_wait_while_a_stale_node_copies_the_map_again() -> None:
             assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
             store = node.storage.store
             for _ in range(3):
-                store.maintenance.drop_before(store.clock.latest, 0)  # as `StalenessGuard` does after hours alone
+                discard(store, b"k")  # as if it had missed the write
                 node.sync.bootstrap.restart()
                 assert get_from_client_port(node, "/map?k=k") == (200, "k=v\n")
 

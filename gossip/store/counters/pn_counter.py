@@ -38,7 +38,6 @@ that node's shard, so the order must not matter. A plain value that is not an in
 """
 
 import re
-import secrets
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import NamedTuple
@@ -284,9 +283,6 @@ class CounterShards:
         """Creates an empty index of counter shards. `find` looks up the stored entry of an internal key."""
         self.counter_keys: dict[bytes, tuple[bytes, ...]] = {}
         """Maps each counter's key to the key prefixes of its shards. Every read and write checks this dict."""
-        self._own_id = node_id
-        """The ID in the keys of this node's shards; at first the node ID. A stale node that drops its entries picks a
-        new random ID, so that new shards don't overwrite the dropped ones, which peers may send back."""
         self._node_id = node_id
         self._clock = clock
         self._find = find
@@ -297,13 +293,9 @@ class CounterShards:
         self.owners_seen = 0
         """Grows when a node's first shard arrives, and rarely otherwise."""
 
-    def renew_own_id(self) -> None:
-        """Stores this node's further increments in new shards, under a random ID."""
-        self._own_id = secrets.randbits(64)
-
     def own_key(self, tag: bytes, name: bytes) -> bytes:
         """Returns the internal key of this node's shard of `name`. `tag` is `COUNTER` or `RATE_LIMIT`."""
-        return shard_key_of(tag, self._own_id, name)
+        return shard_key_of(tag, self._node_id, name)
 
     def keys_of(self, name: bytes) -> list[bytes]:
         """Returns the internal keys of all shards of the counter `name`; an empty list if `name` is not a counter."""

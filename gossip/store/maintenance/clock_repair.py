@@ -9,6 +9,7 @@ Invariants:
   accepted it, even a peer whose own clock is ahead by `MAX_CLOCK_SKEW`.
 - True order: all times are reduced by the amount that the clock was set back. So the entries count as written when they
   really were, and win or lose against the writes of peers accordingly.
+- Right expiries stay: until the repair, new timestamps are still ahead, but new expiries come from the right clock.
 - Deterministic: nodes on one machine share the wrong clock and accept each other's entries. So each node restamps all
   such entries, whichever node wrote them, and all nodes compute the same timestamps.
 - Trusted clock: the wall clock counts as right once it has not been set for some seconds and a peer's clock agrees.
@@ -36,11 +37,20 @@ class ClockRepair:
         """Microseconds by which the wall clock was set back, and which are being subtracted from stored timestamps."""
         self._latest_known: UnixMicros = 0
         """The latest timestamp that a peer can have accepted. Only later ones are restamped."""
+        self._right_expiries: set[bytes] = set()
+        """The keys whose expiry was set after the wall clock was set back, and before the repair."""
 
     @property
     def lead(self) -> int:
         """Microseconds by which this node's timestamps are too far ahead for peers to accept; 0 if they aren't."""
         return max(0, self._table.clock.latest - self._table.max_time)
+
+    def on_expiry_change(self, key: bytes, expiry: UnixMicros) -> None:
+        """Notes a key's new expiry; 0 if it has none. Call this with the lock held."""
+        if expiry and self._table.clock.latest > self._table.max_time:
+            self._right_expiries.add(key)
+        else:
+            self._right_expiries.discard(key)
 
     def repair(self, peers_wall: UnixMicros) -> None:
         """Restamps the entries written while the wall clock was ahead, if that clock now agrees with `peers_wall`.
@@ -74,6 +84,7 @@ class ClockRepair:
         finally:
             with table.lock:
                 table.running_passes.discard(self)
+                self._right_expiries.clear()
 
     def repair_key(self, key: bytes) -> None:
         """Restamps one key and its shards now, ahead of the pass over the whole store.
@@ -87,7 +98,10 @@ class ClockRepair:
         for key in keys:
             old = self._table.find(key)
             if old and latest_time(old) > self._latest_known:
-                self._table.set_and_replicate(key, restamp(key, old, self._set_back, self._latest_known))
+                entry = restamp(key, old, self._set_back, self._latest_known)
+                if key in self._right_expiries:
+                    entry = entry._replace(attributes=replace_expiry(entry.attributes, old.expires_at))
+                self._table.set_and_replicate(key, entry)
 
 
 def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> Entry:

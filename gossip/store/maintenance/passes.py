@@ -1,4 +1,4 @@
-"""Passes over the whole store: removing expired and evicted entries, and dropping those of a stale node.
+"""Sweeps: the passes over the store that remove expired and evicted entries.
 
 Invariants:
 
@@ -13,11 +13,7 @@ import itertools
 import math
 import time
 
-from gossip.clock import UnixMicros
-from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
-from gossip.store.counters.pn_counter import is_orphan
-from gossip.store.entries.entry import Entry, write_of
 from gossip.store.merkle import ROOT
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
@@ -31,14 +27,11 @@ Entries that remain make the trees differ although clients see the same data, wh
 class Maintenance:
     """Removes a store's expired and evicted entries."""
 
-    def __init__(
-        self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor, changes: Changes
-    ) -> None:
+    def __init__(self, table: Table, counters: CounterBuffer, expiry: Expiry, evictor: LruEvictor) -> None:
         self._table = table
         self._counters = counters
         self._expiry = expiry
         self._evictor = evictor
-        self._changes = changes
         self.has_backlog = False
         """Whether a sweep has found more to remove than a short one does, and no sweep has finished since."""
 
@@ -60,6 +53,7 @@ class Maintenance:
                 self._counters.flush()
                 if not expiry.is_due(now) and not evictor.is_due() and not expiry.advance_gc_watermark(now):
                     self.has_backlog = False
+                    expiry.on_swept(now)
                     break
                 if evictor.is_due():
                     evictor.remove_due(LOCK_BATCH_SIZE)
@@ -94,37 +88,3 @@ class Maintenance:
         if self.needs_sweep:
             self.sweep(SHORT_SWEEP_BATCHES)
         self._update_tree()
-
-    def drop_before(self, time_limit: UnixMicros, own_time_limit: UnixMicros) -> int:
-        """Drops the entries with a timestamp up to `time_limit`, without tombstones. Returns their number.
-
-        For entries that this node wrote, `own_time_limit` applies instead. Watchers must then read the map again.
-        """
-        table, shards, dropped = self._table, self._counters.shards, 0
-
-        def drop(items: list[tuple[bytes, Entry]]) -> None:
-            nonlocal dropped
-            # The entries were listed without the lock and may have changed since, so look them up again.
-            for key, entry in table.find_all(key for key, _ in items):
-                _, writer = write_of(entry)
-                if entry.stamp <= (own_time_limit if writer == table.node_id else time_limit):
-                    table.set(key, None)
-                    dropped += 1
-
-        def drop_orphans(names: list[bytes]) -> None:
-            """Drops these counters' shards whose evictable base is gone. Peers refuse them, so stores would differ."""
-            for name in names:
-                for key, shard in [*shards.shards_of(name).items()]:
-                    if is_orphan(shard, table.find(name)) and table.find(key):
-                        table.set(key, None)
-
-        with table.lock:
-            self._counters.flush()
-            # This node's shards may be dropped below, and peers may later resend them. So store further increments
-            # under a new ID, or a shard that restarts at 0 would overwrite the earlier increments.
-            shards.renew_own_id()
-        table.in_batches(table.items(), drop)
-        table.in_batches([*shards.counter_keys], drop_orphans)
-        if dropped:
-            self._changes.reset()
-        return dropped

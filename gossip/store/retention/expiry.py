@@ -10,10 +10,13 @@ Invariants:
 from gossip.clock import UnixMicros
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
+from gossip.store.counters.pn_counter import client_key, is_orphan
 from gossip.store.entries.attributes import encode_attributes, expiry_of, has_revision, inherits_nothing, replace_expiry
-from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, Entry, apply_expiry, entry_size
+from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, Entry, apply_expiry, entry_size, write_of
 from gossip.store.entries.tombstone_rules import absent_since, add_shadowed_expiry, inherit_expiry, last_expiry
+from gossip.store.hooks import Items
 from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.renewals import Renewals
 from gossip.store.retention.time_index import ExpiryQueue
 from gossip.store.retention.tombstones import Pool, Tombstones, encode_watermark
 from gossip.store.table import LOCK_BATCH_SIZE, Table
@@ -38,6 +41,11 @@ class Expiry:
         """The keys of all values with a TTL, ordered by expiry time."""
         self._synced_until: UnixMicros = 0
         """The timestamp up to which peers are known to have received this node's own writes."""
+        self.renewals = Renewals(table)
+        self._swept_at = table.clock.wall()
+        """When the last complete sweep began."""
+        self._expired_until: UnixMicros = 0
+        """The greatest reading of the wall clock by which entries were removed."""
 
     def last_expiry(self, key: bytes, old: Entry | None) -> UnixMicros:
         """Returns when the last of all values ever written to the key expires; NEVER if that is unknown.
@@ -55,6 +63,20 @@ class Expiry:
         return inherit_expiry(attributes, old, self.last_expiry(key, old))
 
     # Expiring values
+
+    @property
+    def has_expired_early(self) -> bool:
+        """Whether a clock that was ahead has removed entries, and no sync has brought them back. Needs no lock."""
+        return self._expired_until > self._table.max_time
+
+    def on_synced(self) -> None:
+        """Notes that this node has all entries of a peer. Needs no lock."""
+        if self.has_expired_early:  # but not while the clock is still ahead
+            self._expired_until = 0
+
+    def on_swept(self, now: UnixMicros) -> None:
+        """Notes that nothing is due at the time `now`."""
+        self._swept_at = now
 
     def is_due(self, now: UnixMicros) -> bool:
         """Returns whether there may be a value to expire or a tombstone to drop. Needs no lock."""
@@ -79,6 +101,7 @@ class Expiry:
 
     def expire(self, keys: list[bytes], now: UnixMicros) -> None:
         """Turns the keys' expired values into tombstones, and drops entries whose tombstone is no longer needed."""
+        self._expired_until = max(self._expired_until, now)
         for key in keys:
             old = self._table.find(key)
             if old is None:
@@ -87,7 +110,7 @@ class Expiry:
             if entry.value is None and self.tombstones.is_collectable(entry, now):
                 self.drop(key, old)
                 if not self._capacity.is_restrained:
-                    self.tombstones.note_collected(entry, now)
+                    self.tombstones.note_collected(entry, now, self._swept_at)
             elif entry is not old:
                 self._table.set(key, entry)
 
@@ -108,6 +131,25 @@ class Expiry:
         """Removes the key's stored entry `old` without leaving a tombstone, and tells the watchers."""
         self._table.set(key, None)
         self._changes.on_drop(key, old)
+
+    def discard_values(self, items: Items) -> int:
+        """Discards values, unless later writes have replaced them. Returns how many keys are gone for clients."""
+        table, shards, removed = self._table, self._counters.shards, 0
+        self._counters.flush()
+        for key, entry in items:
+            stored = table.find(key)
+            if stored is None or write_of(stored) != write_of(entry):
+                continue
+            name = client_key(key)
+            had_value = shards.read(name, table.find(name))
+            self.discard(key, stored)
+            # Peers refuse a shard whose evictable base is gone, so the stores would differ.
+            for shard_key, shard in [*shards.shards_of(key).items()]:
+                if is_orphan(shard, None):
+                    table.set(shard_key, None)
+            if had_value and not shards.read(name, table.find(name)):
+                removed += 1
+        return removed
 
     def advance_gc_watermark(self, now: UnixMicros) -> bool:
         """Raises the GC watermark if it is due, unless the store is restrained. Returns whether it rose."""
@@ -190,6 +232,9 @@ class Expiry:
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
         self._synced_until = synced_until
+        if self.has_expired_early:
+            with table.lock:
+                tombstones.withdraw_gc_watermark()
         if gc_watermark <= tombstones.gc_watermark and legacy_until <= tombstones.legacy_until:
             return
 

@@ -197,13 +197,20 @@ class Tombstones:
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
 
-    def note_collected(self, tombstone: Entry, now: UnixMicros) -> None:
+    def note_collected(self, tombstone: Entry, now: UnixMicros, swept_at: UnixMicros) -> None:
         """Raises the GC watermark over a tombstone that was dropped at the end of its lifetime, and no further.
 
-        From that, a peer learns whether it is stale. Nodes that have dropped the same tombstones have equal watermarks.
+        From that, a peer learns whether it is stale. So a tombstone doesn't count if all values that it hides have
+        expired. And a value that has expired in a pause counts from `swept_at`, the sweep before that pause: its TTL
+        can't have been set later.
         """
-        if (deleted := absent_since(tombstone)) <= now - self.lifetime:
-            self.gc_watermark = max(self.gc_watermark, self._clamp(deleted + MICROS - 1, now))
+        if absent_since(tombstone) <= now - self.lifetime and last_expiry(tombstone) > now:
+            changed = min(absent_since(tombstone), max(swept_at, tombstone.stamp))
+            self.gc_watermark = max(self.gc_watermark, self._clamp(changed + MICROS - 1, now))
+
+    def withdraw_gc_watermark(self) -> None:
+        """Sets the GC watermark back to 0, because a wrong clock has raised it."""
+        self.gc_watermark = 0
 
     def advance_gc_watermark(self, now: UnixMicros) -> bool:
         """Raises the GC watermark, and returns whether it rose.

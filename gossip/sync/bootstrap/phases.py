@@ -77,6 +77,8 @@ class Bootstrap:
         self._now = now
         self._on_copied = on_copied
         self._strict = strict
+        self._has_had_map = False
+        """Whether the node had ended a copy before it began this one."""
         self._restraint = restraint
         self._renames: RenameGuard | None = renames
         """None once the node has been ready, because only a new pod can stall a rollout."""
@@ -109,7 +111,7 @@ class Bootstrap:
         with self._lock:
             if self._renames and self._renames.sees_map():
                 return True
-            return self.phase is Phase.COPYING and self._copy.sees_map()
+            return self.phase is Phase.COPYING and not self._has_had_map and self._copy.sees_map()
 
     def is_stalled(self) -> bool:
         """Returns whether the node is not ready, and that is a problem: it waits without a limit, or for too long."""
@@ -171,8 +173,13 @@ class Bootstrap:
             self._log_wait()
 
     def restart(self) -> None:
-        """Blocks reads and copies the map again, because this node may have missed deletes."""
+        """Blocks reads until the next complete sync, because this node may have missed deletes.
+
+        A node that has ended a copy has a map to serve and to hand over, so it waits as without the strict policy.
+        """
         with self._lock:
+            if self.phase is not Phase.COPYING:
+                self._has_had_map, self._strict = True, False
             self._begin_copying()
         self.round_is_due.set()
 
@@ -292,7 +299,7 @@ class Bootstrap:
                 self._copy.on_failure(address, fault, readiness)
 
     def on_message(self, peer: NodeMeta, in_sync: bool) -> None:
-        """Records a peer's request, after its entries were merged. `in_sync` says whether both maps are now equal."""
+        """Records a peer's request, after its entries were merged. With `in_sync`, this node has all of the peer's."""
         with self._lock:
             may_end_copy = not self._restraint.is_too_small and self._is_source(peer, self._strict)
             in_sync &= may_end_copy or self.phase is not Phase.COPYING

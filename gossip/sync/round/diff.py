@@ -14,6 +14,7 @@ Invariants:
 
 import random
 from collections import deque
+from collections.abc import Iterator
 from itertools import islice
 from typing import TypeVar
 
@@ -51,13 +52,16 @@ class DiffWriter:
 
     def answer(self, message: Message) -> None:
         """Adds the entries that a peer's `message` wants, and whatever differs from its digests and child hashes."""
-        self.add_keys(deque(message.wants))
+        self._answer_wants(message.wants)
         # Only one digest per subtree is answered, as each answer may walk the whole subtree.
         digests = {digest.subtree: digest for digest in message.key_digests}
         for digest in self._rotate([*digests.values()]):
             self._answer_key_digest(digest)
         for subtree, hashes in self._rotate([*message.child_hashes.items()]):
             self._answer_child_hashes(subtree, hashes)
+
+    def _answer_wants(self, keys: list[bytes]) -> None:
+        self.add_keys(deque(keys))
 
     def _answer_child_hashes(self, subtree: int, hashes: ChildHashes) -> None:
         """Descends into each child whose hash differs from the peer's."""
@@ -93,7 +97,11 @@ class DiffWriter:
         items = [*islice(self._table.items(subtree), None if is_leaf(subtree) else SMALL_SUBTREE_KEYS + 1)]
         if is_leaf(subtree) or len(items) <= SMALL_SUBTREE_KEYS:
             self._add_key_digest(subtree, items)
-        elif self._take_bytes(CHILD_HASHES_BYTES):
+        else:
+            self._add_child_hashes(subtree)
+
+    def _add_child_hashes(self, subtree: int) -> None:
+        if self._take_bytes(CHILD_HASHES_BYTES):
             self.message.child_hashes[subtree] = self._table.merkle_tree.child_hashes(subtree)
 
     def _add_key_digest(self, subtree: int, items: list[tuple[bytes, Entry]]) -> None:
@@ -111,9 +119,13 @@ class DiffWriter:
 
     def _add_missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> None:
         """Adds a subtree's entries, except those that the peer has `listed`, until the message is full."""
-        for key, entry in self._table.items(subtree, first=self._rng.getrandbits(16)):
-            if key not in listed and not self._add_entry(key, entry):
+        for key, entry in self._missing(subtree, listed):
+            if not self._add_entry(key, entry):
                 return
+
+    def _missing(self, subtree: int, listed: dict[bytes, KeyVersion]) -> Iterator[tuple[bytes, Entry]]:
+        items = self._table.items(subtree, first=self._rng.getrandbits(16))
+        return (item for item in items if item[0] not in listed)
 
     def add_keys(self, keys: deque[bytes], is_push: bool = False) -> None:
         """Pops keys from the front of the queue and adds their entries, until the message is full."""

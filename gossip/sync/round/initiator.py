@@ -26,8 +26,6 @@ whenever the map has grown enough, because copying a large map takes minutes."""
 PING_BUDGET_SECONDS = 1.0
 """Seconds after each round for pinging peers that don't know this node yet. The rest get a ping after later rounds."""
 
-_RECENT_SECONDS = 60.0  # so long after a sync, a node can't be stale
-
 log = logging.getLogger("gossipcar.gossip")
 
 
@@ -52,10 +50,6 @@ class Initiator:
     def seconds_since_sync(self) -> float:
         """Returns the time since the last sync with a peer succeeded; infinity before the first."""
         return math.inf if self.last_sync is None else self._now() - self.last_sync
-
-    def is_current(self) -> bool:
-        """Returns whether this node serves reads, and has synced so recently that it can't be stale."""
-        return self.seconds_since_sync() < _RECENT_SECONDS and self._bootstrap.reads.is_open
 
     def stop(self) -> None:
         """Cancels the running syncs and all later ones, except those of the handover."""

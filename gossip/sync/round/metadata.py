@@ -13,9 +13,19 @@ from gossip.store.store import Store
 from gossip.sync import compat
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.bootstrap.restraint import may_remove
+from gossip.sync.round.incoming import IncomingComparisons
 from gossip.sync.staleness import StalenessGuard
 from gossip.sync.wire.codec import encode
-from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, Kind, Message, NodeMeta, SyncResult, check_cluster
+from gossip.sync.wire.messages import (
+    EvictionWatermark,
+    GcWatermark,
+    Kind,
+    Message,
+    NodeMeta,
+    SyncResult,
+    SyncWindow,
+    check_cluster,
+)
 
 PUSH_META_TTL_MICROS = 5 * MICROS
 """Microseconds for which pushes reuse the same metadata, so that peers need to decode only the entries."""
@@ -31,20 +41,21 @@ class Metadata:
         self.cluster = settings.cluster_name
         self._name = settings.my_pod_name
         self._host = settings.my_pod_ip
+        self._incoming = IncomingComparisons()
         self._of_last_push: NodeMeta | None = None
         self._cached_ack = lru_cache(maxsize=16)(self._make_ack)
 
     # From peers
 
     def adopt(self, message: Message) -> UnixMicros | None:
-        """Adopts the watermarks of a message's sender, and drops this node's old entries if it is stale.
+        """Adopts the watermarks of a message's sender, and finds out whether either node is stale.
 
         Call it before the message is merged. Returns the sender's last sync if the sender is stale; otherwise None.
         Raises OtherCluster.
         """
         store, sender = self._store, message.sender
         check_cluster(self.cluster, sender.cluster)
-        eviction, gc = compat.eviction_watermark_of(message), compat.gc_watermark_of(sender)
+        eviction, gc = compat.eviction_watermark_of(message), self.staleness.gc_watermark_of(sender)
         if not may_remove(sender):
             eviction, gc = eviction._replace(until=0), gc._replace(until=0)
         store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
@@ -56,11 +67,6 @@ class Metadata:
         """Returns whether a peer is stale."""
         return bool(self.staleness.stale_since(peer))
 
-    @property
-    def resets(self) -> int:
-        """How often this node has dropped its old entries, because it was stale."""
-        return self.staleness.resets
-
     def on_sync_end(self, result: SyncResult, started: UnixMicros) -> None:
         """Notes the end of a sync that this node began. `started` is its latest timestamp at the last opening."""
         # A restrained node refuses entries instead of making room for them, so it still lacks a part of the map.
@@ -68,18 +74,33 @@ class Metadata:
         if result.peer and result.is_finished and not lacks_entries:
             self.staleness.on_in_sync(result.peer, started)
 
-    def on_answered(self, peer: NodeMeta, own: NodeMeta, started: UnixMicros) -> None:
-        """Notes a request's metadata and the answer's. `started` is this node's latest timestamp before it answered."""
-        if peer.node_id != own.node_id and peer.fingerprint == own.fingerprint:
+    def on_answered(self, request: Message, reply: Message, started: UnixMicros, epoch: int) -> bool:
+        """Notes a peer's request and the answer. Returns whether this node now has all entries of the peer.
+
+        `started` is this node's latest timestamp before it answered, and `epoch` that of its `StalenessGuard`.
+        """
+        peer, is_complete = request.sender, self._incoming.record(request, reply, epoch)
+        if peer.node_id == reply.sender.node_id:
+            return False
+        if peer.fingerprint == reply.sender.fingerprint:
             self.staleness.on_in_sync(peer, started)
+            return True
+        # The answer may get lost, so the peer may still lack this node's writes, or its whole map.
+        if is_complete and epoch == self.staleness.epoch and self.staleness.has_same_map(peer):
+            self.staleness.on_in_sync(peer, started=None)
+            return True
+        return False
 
     # For peers
 
-    def current(self) -> NodeMeta:
-        """Returns this node's metadata, without the parts that only some messages have."""
-        store, tombstones = self._store, self._store.tombstones
-        # Read first: if this node turns out stale meanwhile, its new history must not go out with its old entries.
-        history, sync_window = self.staleness.history, self.staleness.sync_window()
+    def current(self, is_doubting: bool = False) -> NodeMeta:
+        """Returns this node's metadata, without the parts that only some messages have.
+
+        `is_doubting` says that the message withholds the doubted values. It then has the history of a new node.
+        """
+        store, staleness = self._store, self.staleness
+        history = staleness.new_history() if is_doubting else staleness.history
+        sync_window = SyncWindow(0, 0) if is_doubting else staleness.sync_window()
         starting = not self._bootstrap.is_ready
         return NodeMeta(
             cluster=self.cluster,
@@ -94,13 +115,14 @@ class Metadata:
             incomplete=self._bootstrap.incomplete_reason is not None,
             history=history,
             sync_window=sync_window,
-            gc_watermark=GcWatermark(tombstones.gc_watermark, tombstones.legacy_until),
+            gc_watermark=GcWatermark(staleness.gc_watermark, store.tombstones.legacy_until),
             eviction_watermark=EvictionWatermark(store.cache.watermark, store.cache.legacy_until),
         )
 
-    def for_opening(self) -> NodeMeta:
+    def for_opening(self, is_doubting: bool) -> NodeMeta:
         """Returns the metadata for the first request of a comparison, which names this node and its version."""
-        return self.current()._replace(name=self._name, version=__version__) if self._name else self.current()
+        own = self.current(is_doubting)
+        return own._replace(name=self._name, version=__version__) if self._name else own
 
     def for_stale_peer(self) -> NodeMeta:
         """Returns the metadata from which a stale peer of any release learns that it is stale."""

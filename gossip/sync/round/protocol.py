@@ -6,18 +6,19 @@ comparison ends with an *empty* diff, which has no hashes, keys or entries, or a
 
 The sync then ends, too, unless one of these asks for another comparison:
 
-- A message was *truncated*, the maps still differ, and this comparison has moved more entries than were refused.
-- This node has turned out *stale*: it was out of sync for so long that it may hold deleted keys. So it has dropped its
-  old entries. `Metadata` decides that, and all else that nodes tell about themselves.
+- A message was *truncated*, the maps still differ, and this comparison has moved or removed more entries than were
+  refused.
+- This node has turned out *stale*: it was out of sync for so long that it may hold deleted keys. It then writes its
+  diffs by `stale_diff.py`. `Metadata` decides that, and all else that nodes tell about themselves.
 
-A stale peer's old entries are not merged, and it is told no differences until it has dropped them. The caller ends a
-sync early if a request fails or its time is over; the next round then repairs the rest.
+A stale peer's old entries are not merged, and it is told no differences until it knows that it is stale. The caller
+ends a sync early if a request fails or its time is over; the next round then repairs the rest.
 
 Invariants:
 
 - Convergence: after a sync without concurrent writes or faults, both stores have the same *fingerprint*, the hash of
   all their entries.
-- Stateless responder: the node that answers keeps no state between the messages of a sync.
+- Stateless responder: no answer depends on the earlier messages of a sync.
 - Progress: a message that reaches its size limit is flagged as truncated, but is never empty. So each further
   comparison finds fewer differences.
 """
@@ -31,8 +32,10 @@ from gossip.store.entries.entry import Entry
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import ROOT
 from gossip.store.store import Store
+from gossip.sync.doubt import Doubt
 from gossip.sync.round.diff import DiffWriter
 from gossip.sync.round.metadata import Metadata
+from gossip.sync.round.stale_diff import StaleDiffWriter
 from gossip.sync.wire.messages import Kind, Message, NodeMeta, SyncResult
 
 MAX_REQUESTS = 12
@@ -48,6 +51,7 @@ class PeerProtocol:
     def __init__(self, store: Store, metadata: Metadata, rng: random.Random, budget: int) -> None:
         """`budget` limits the content of each message, in bytes."""
         self.metadata = metadata
+        self._staleness = metadata.staleness
         self._store = store
         self._rng = rng
         self._budget = budget
@@ -70,34 +74,37 @@ class PeerProtocol:
 
     def _compare(self, result: SyncResult) -> Generator[Message, Message, bool]:
         """Yields the requests of one comparison. Returns whether another is needed."""
-        request = self.opening_message()
-        progress_before, resets = result.transferred - result.refused, self.metadata.resets
+        epoch, request = self._staleness.epoch, self.opening_message()
+        progress_before, removed = result.transferred - result.refused, 0
         result.complete = truncated = False
         for _ in range(MAX_REQUESTS):
             reply = yield request
             result.count_exchange(request, reply)
             self._store.clock_repair.repair(reply.sender.time)
             stale_since = self.metadata.adopt(reply)
-            if self.metadata.resets != resets:
-                return True  # this node was stale and has dropped entries, so the hashes that it has sent are outdated
             merged = self._merge(reply, stale_since)
             result.merged += merged
             truncated |= reply.truncated
             if not reply.is_empty:
                 request = self._diff(reply, merged, stale_since)
                 result.withheld += request.withheld
+                removed += request.removed
                 truncated |= request.truncated
             if reply.is_empty or request.is_empty:
                 result.complete = not truncated
                 break
         result.in_sync = reply.sender.fingerprint == self._store.fingerprint()
+        if self._staleness.epoch != epoch:
+            result.complete = False
+            return True
         # If most entries were refused, the next comparison would mainly send them again.
-        return truncated and result.transferred - result.refused > progress_before
+        return truncated and result.transferred + removed - result.refused > progress_before
 
     def opening_message(self) -> Message:
         """Returns the first request of a comparison."""
         self._store.maintenance.refresh()
-        writer = self._writer(Message(self.metadata.for_opening(), Kind.OPENING))
+        doubt = self._staleness.doubt
+        writer = self._writer(Message(self.metadata.for_opening(is_doubting=bool(doubt)), Kind.OPENING), doubt=doubt)
         writer.describe(ROOT)
         return writer.message
 
@@ -124,9 +131,9 @@ class PeerProtocol:
         merged = self._merge(request, stale_since)
         if request.kind is Kind.OPENING:
             self._store.maintenance.refresh()
-        started = self._store.clock.latest
+        started, epoch = self._store.clock.latest, self._staleness.epoch
         reply = self._diff(request, merged, stale_since)
-        self.metadata.on_answered(request.sender, reply.sender, started)
+        reply.completes_sync = self.metadata.on_answered(request, reply, started, epoch)
         reply.sender = self.metadata.for_response(reply.sender)
         return reply, merged
 
@@ -138,6 +145,8 @@ class PeerProtocol:
         if stale_since:
             entries = [(key, entry) for key, entry in entries if entry.stamp > stale_since]
         merged = (merge or self._store.merge)(entries)
+        if merged.applied:
+            self._staleness.on_merged(message.sender, entries)
         if message.sender.latest_time > self._store.clock.latest:
             self._store.observe_time(message.sender.latest_time)
         return merged
@@ -146,11 +155,12 @@ class PeerProtocol:
         """Returns the answer to a message whose entries are `merged`: what differs between the two nodes."""
         refused = sum(merged.refused.values())
         if stale_since:
-            # A stale initiator drops its old entries for this response, and compares again. To a stale responder, the
-            # empty diff is not sent, and the comparison ends.
+            # A stale initiator learns from this response that it is stale, and compares again. To a stale responder,
+            # the empty diff is not sent, and the comparison ends.
             return Message(self.metadata.for_stale_peer(), truncated=True, refused=refused)
-        diff = Message(self.metadata.current(), refused=refused)
-        writer = self._writer(diff, peer=message.sender)
+        doubt = self._staleness.doubt_towards(message.sender)
+        diff = Message(self.metadata.current(is_doubting=bool(doubt)), refused=refused)
+        writer = self._writer(diff, message.sender, doubt)
         writer.add_keys(deque(merged.changed))
         if message.sender.fingerprint != diff.sender.fingerprint:
             writer.answer(message)
@@ -191,8 +201,11 @@ class PeerProtocol:
         message = Message(self.metadata.for_push(), kind)
         self._store.counters.flush()  # so that the message has the current values
         self._writer(message).add_keys(keys, is_push=True)
+        if doubt := self._staleness.doubt:
+            message.entries = [item for item in message.entries if not doubt.covers(*item)]
         return message
 
-    def _writer(self, message: Message, peer: NodeMeta | None = None) -> DiffWriter:
+    def _writer(self, message: Message, peer: NodeMeta | None = None, doubt: Doubt | None = None) -> DiffWriter:
         """Returns a writer that fills `message`. Without a `peer`, this node's size limit for values applies."""
-        return DiffWriter(message, self._store.table, self._rng, self._budget, (peer or message.sender).max_value_bytes)
+        arguments = message, self._store.table, self._rng, self._budget, (peer or message.sender).max_value_bytes
+        return StaleDiffWriter(*arguments, doubt) if doubt else DiffWriter(*arguments)

@@ -157,7 +157,7 @@ class Responder:
             self._metrics.syncs_answered.add()
         if sender.node_id != reply.sender.node_id:
             in_sync = sender.fingerprint == reply.sender.fingerprint
-            self._note_caller(sender, host, in_sync)
+            self._note_caller(sender, host, reply.completes_sync)
             if is_opening:
                 self._peers.stats.called(sender._replace(version=compat.version_of(request)), in_sync)
             elif in_sync:  # in the middle of a sync, different maps say nothing

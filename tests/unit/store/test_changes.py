@@ -141,15 +141,3 @@ def test_new_watcher_is_woken_for_changes_that_were_unwatched_until_it_came() ->
     store.put(b"a", b"v")
     store.changes.watch_more(after=0)
     assert (woken, store.changes.take_watched_range(bool)) == (["woken"], (0, 1))
-
-
-def test_dropping_entries_resets_the_log() -> None:
-    store, woken = recording_store()
-    store.put(b"k", b"v")
-    store.changes.take_watched_range(bool)
-    assert store.maintenance.drop_before(NOON - 1, 0) == 0
-    assert changes_of(store, 1) == []
-    assert store.maintenance.drop_before(NOON, NOON) == 1
-    assert changes_of(store, 1) is None
-    assert changes_of(store, 2) == []
-    assert woken == ["woken"]

@@ -16,7 +16,7 @@ from gossip.store.keys.key_index import KeyIndex
 from gossip.store.merge import MergeResult
 from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_index
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
-from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.fakes import NOON, FakeWallClock, discard, exchange_between, items_of, make_store
 from tests.support.nodes import wait_until
 
 SMALL = StoreLimits(store_bytes=10, value_bytes=8, peer_value_bytes=8, skew_micros=60 * MICROS)
@@ -355,7 +355,7 @@ def test_keys_are_listed_before_and_after_they_are_sorted(monkeypatch: pytest.Mo
     store.merge([(key, Entry(NOON, 2, b"1")) for key in (b"d", b"b", b"a")])
     store.counters.add(b"c", 1)
     assert store.listing.sorted.keys_from(b"", 10) == [b"a", b"b", b"c", b"d"]
-    store.maintenance.drop_before(NOON, 0)
+    discard(store, b"a", b"b", b"d")
     store.put(b"b", b"2")
     store.put(b"e", b"2")
     assert store.listing.sorted.keys_from(b"b", 2) == [b"b", b"c"]

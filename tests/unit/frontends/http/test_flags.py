@@ -11,7 +11,7 @@ import pytest
 from gossip.frontends.http import flags
 from gossip.frontends.http.watch import Watcher
 from gossip.net.http.response import Response
-from tests.support.fakes import FakeMonotonicClock, make_store, text_of
+from tests.support.fakes import FakeMonotonicClock, discard, make_store, text_of
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.frontends.http.watching import WatchApi
@@ -205,7 +205,7 @@ def test_answer_with_all_flags_is_never_outdated(api: Api, is_full_run: bool) ->
         lambda key: api.delete(f"/map?k={key}"),
         lambda key: api.post(f"/add?k={key}&ttl={rng.choice(['0.5', '4', '50'])}"),
         lambda key: api.post(f"/add?k={key}"),
-        lambda key: api.store.maintenance.drop_before(api.wall.now, api.wall.now) if rng.random() < 0.1 else None,
+        lambda key: discard(api.store, key.encode()) if rng.random() < 0.1 else None,
         lambda key: api.store.remove_expired(),
         renew,
         change_at_peer,

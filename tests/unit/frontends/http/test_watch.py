@@ -12,7 +12,7 @@ from gossip.store.counters.pn_counter import COUNTER, shard_key_of
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
-from tests.support.fakes import NOON, FakeWallClock, make_store
+from tests.support.fakes import NOON, FakeWallClock, discard, make_store
 from tests.unit.frontends.http.api import outcome
 from tests.unit.frontends.http.watching import WatchApi
 
@@ -362,7 +362,7 @@ def test_change_wakes_only_the_watchers_that_it_concerns() -> None:
 
     assert woken_by(lambda: store.put(b"user:1", b"")) == ["all", "key", "prefix"]
     assert woken_by(lambda: store.counters.add(b"user:100", 1)) == ["all", "longer prefix", "prefix"]
-    assert woken_by(store.changes.reset) == sorted(filters)
+    assert woken_by(lambda: discard(store, b"user:1")) == ["all", "key", "prefix"]
     for name in ("all", "prefix"):
         events.unsubscribe(filters[name], wakes[name])
     assert woken_by(lambda: store.put(b"user:1", b"")) == ["key"]

@@ -14,7 +14,7 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import HASH
 from gossip.store.table import StoreLimits
-from tests.support.fakes import NOON, make_store
+from tests.support.fakes import NOON, discard, make_store
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import outcome
 from tests.unit.frontends.http.watching import WatchApi
@@ -176,11 +176,12 @@ def test_streams_that_exceed_the_limit_together_all_reach_synced(api, monkeypatc
     assert {len(reader.copy) for reader in readers} == {60}
 
 
-def test_values_start_again_when_the_node_drops_its_map(api):
+def test_copy_loses_the_keys_that_a_stale_node_removes(api):
     reader = Reader(api)
     reader.read(3)
-    api.store.maintenance.drop_before(NOON + MICROS, NOON + MICROS)
-    assert reader.read() == "reset synced"
+    discard(api.store, b"a1", b"a4")
+    reader.read()
+    assert sorted(reader.copy) == ["a2", "a3"]
 
 
 def test_large_value_ends_its_slice_and_other_streams_get_a_turn(api):

@@ -145,7 +145,6 @@ def test_push_with_a_malformed_entry_is_refused(api):
 
 
 def test_push_from_another_cluster_is_refused(api):
-    api.sync.initiator.last_sync = api.clock.now
     with known_peer(api) as (peer, routed):
         assert text(peer.push(b"later", cluster="other")) == "this node belongs to another cluster\n"
     assert (api.store.key_count, api.services.faults.counts, routed) == (1, {"another cluster": 1}, [])

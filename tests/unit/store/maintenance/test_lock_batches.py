@@ -10,7 +10,7 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.support.fakes import NOON, FakeWallClock, make_store
+from tests.support.fakes import NOON, FakeWallClock, discard, make_store
 
 HOUR = 3600 * MICROS
 
@@ -118,10 +118,10 @@ class BusyLock:
         self._lock.release()
 
 
-def test_stale_node_drops_what_is_renewed_meanwhile() -> None:
+def test_stale_node_removes_what_is_renewed_meanwhile() -> None:
     store = make_store(1)
     renewals = [Entry(NOON, 2, b"v", encode_attributes(NOON + HOUR + number)) for number in range(100)]
     store.merge([(b"stale", renewals.pop(0))])
     BusyLock(store, lambda: store.merge([(b"stale", renewals.pop(0))] if store.get(b"stale") else []))
-    assert store.maintenance.drop_before(NOON, 0) == 1
+    assert discard(store, b"stale") == 1
     assert store.get(b"stale") is None

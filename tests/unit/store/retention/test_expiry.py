@@ -9,7 +9,7 @@ from gossip.store.errors import ConditionFailed, StoreDraining, StoreFull
 from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.store.table import StoreLimits
-from tests.support.fakes import NOON, FakeWallClock, exchange_between, items_of, make_store
+from tests.support.fakes import NOON, FakeWallClock, discard, exchange_between, items_of, make_store
 
 DAY = 24 * 3600 * MICROS
 SHORT = StoreLimits(tombstone_micros=10 * MICROS)
@@ -59,7 +59,7 @@ def test_tombstone_count() -> None:
     store.merge([(b"from a peer", Entry(NOON, 9, None)), (b"forgotten", Entry(NOON - 1, 9, None))])
     store.delete([b"deleted"])
     assert (store.entries, store.tombstones.count) == (5, 3)
-    assert store.maintenance.drop_before(NOON - 1, NOON - 1) == 1
+    discard(store, b"forgotten")
     store.put(b"deleted", b"again")
     assert (store.entries, store.tombstones.count) == (4, 1)
     wall.now = at(5)
@@ -389,21 +389,12 @@ def test_draining_store_refuses_deletes_and_batches() -> None:
 def test_dropped_entries_leave_no_trace() -> None:
     store = make_store()
     store.merge([(b"%d" % number, Entry(NOON + number, 2, b"v")) for number in range(100)])
-    assert store.maintenance.drop_before(NOON + 89, 0) == 90
+    assert discard(store, *(b"%d" % number for number in range(90))) == 90
     assert items_of(store) == {b"%d" % number: b"v" for number in range(90, 100)}
     other = Store(3, store.clock)
     other.merge(store.items())
     assert store.fingerprint() == other.fingerprint()
     assert store.merge([(b"1", Entry(1, 2, b"v"))]).applied == 1
-
-
-def test_own_entries_are_dropped_up_to_their_own_limit() -> None:
-    store = make_store()
-    store.put(b"old", b"")
-    store.put(b"new", b"")
-    store.merge([(b"other", Entry(NOON, 2, b""))])
-    assert store.maintenance.drop_before(NOON + 5, NOON) == 2
-    assert items_of(store) == {b"new": b""}
 
 
 def test_deletes_take_up_to_half_of_the_store_while_a_node_of_0_2_0_may_return() -> None:

@@ -274,19 +274,3 @@ def test_first_ttl_from_a_clock_that_was_ahead_is_corrected(beginning: Command) 
     assert (state(store), state(peer)) == ((b"1", 70), (b"1", 70))
     wall.now = at(71)
     assert (state(store), state(peer)) == (None, None)
-
-
-def test_stale_node_keeps_its_own_write_whose_ttl_it_changed() -> None:
-    stores = Stores()
-    stores.move_to(1)
-    run(stores.a, ("SET", 7), ("EXPIRE", 900))
-    stores.a.maintenance.drop_before(stores.a.clock.latest, at(0))
-    assert state(stores.a) == (b"7", 900)
-
-
-def test_stale_node_keeps_no_shard_of_a_counter_that_it_drops() -> None:
-    stores = Stores()
-    stores.move_to(1)
-    run(stores.a, INCR, ("EXPIRE", 900))
-    stores.a.maintenance.drop_before(stores.a.clock.latest, at(0))
-    stores.converge()

@@ -13,7 +13,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.peer_client import id_question
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import BroadcastRange, History, Kind, Message, State
-from tests.support.fakes import NOON, make_protocol, make_store
+from tests.support.fakes import NOON, discard, make_protocol, make_store
 from tests.support.outside import FakeNetwork, sync_layer
 
 PEER = Address("10.0.0.1", 1)
@@ -131,7 +131,7 @@ def test_brief_answer_leaves_out_large_entries(node: Node) -> None:
     """The node's entry is newer, and learns that the older value lives on. So the peer needs it, too."""
     older = push((b"k", Entry(NOON, 2, b"old")))
     for size, sent in ((1_000, [b"k"]), (100_000, [])):
-        node.store.maintenance.drop_before(2 * NOON, 2 * NOON)
+        discard(node.store, b"k")
         node.store.merge([(b"k", Entry(NOON + 1, 3, bytes(size), encode_attributes(NOON + 60 * MICROS)))])
         answer = codec.decode(node.responder.answer(older, PEER.host, briefly=True))
         assert ([key for key, _ in answer.entries], answer.truncated) == (sent, not sent)

@@ -1,0 +1,277 @@
+"""A node that turns out stale, rightly or not, loses only the keys that its peer has deleted."""
+
+from collections import deque
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.table import StoreLimits
+from gossip.sync.wire.messages import GcWatermark, SyncResult
+from tests.simulation.partitioned import Cluster
+from tests.support.fakes import over_the_wire
+
+HOUR, DAY = 3600, 86400
+SESSIONS = [b"session %d" % number for number in range(20)]
+KEYS = [b"key %d" % number for number in range(200)]
+
+either_begins = pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["0 begins", "1 begins"])
+
+
+def pair(keys=(), **options):
+    """Returns two nodes with the default limits, which both have the `keys` of node 1."""
+    cluster = Cluster(2, StoreLimits(), **options)
+    cluster.stores[1].put_all(dict.fromkeys(keys, (b"v", b"")))
+    cluster.keep_in_sync(0, 1, seconds=2)
+    return cluster
+
+
+def expiry(store, seconds):
+    return store.clock.wall() + seconds * MICROS
+
+
+def log_in(cluster, seconds=DAY, sets_ttl_later=False):
+    store = cluster.stores[1]
+    for key in SESSIONS:
+        store.write(key, b"v", b"" if sets_ttl_later else encode_attributes(expiry(store, seconds)))
+        store.set_expiry(key, expiry(store, seconds))
+    cluster.keep_in_sync(0, 1, seconds=2)
+
+
+def renew_for(cluster, hours, paused=()):
+    for _ in range(hours):
+        for key in SESSIONS:
+            cluster.stores[0].set_expiry(key, expiry(cluster.stores[0], DAY))
+        cluster.pass_seconds(HOUR, paused)
+
+
+def outdate_node_0(cluster, deleted=()):
+    """Lets node 1 delete keys, one of them new, and drop their tombstones."""
+    cluster.stores[1].put(b"temporary", b"v")
+    cluster.stores[1].delete([b"temporary", *deleted])
+    cluster.stores[1].put(b"missed", b"v")
+    cluster.pass_seconds(2 * DAY)
+
+
+def give_verdict(cluster):
+    cluster.exchanges[0].answer(cluster.exchanges[1].ping_message())
+    assert not cluster.bootstraps[0].is_ready
+
+
+def meet(cluster, order):
+    for _ in range(3):
+        cluster.sync(*order)
+    assert cluster.stores[0].fingerprint() == cluster.stores[1].fingerprint()
+
+
+def count(cluster, keys):
+    return [sum(bool(store.get(key)) for key in keys) for store in cluster.stores]
+
+
+# A verdict removes nothing by itself
+
+
+@either_begins
+def test_no_key_is_absent_at_any_message_after_a_needless_verdict(order):
+    cluster = pair(KEYS, budget=1000)
+    cluster.stores[1].put_all(dict.fromkeys(KEYS[:30], (b"new", b"")))
+    outdate_node_0(cluster)
+    give_verdict(cluster)
+    here, there = (cluster.exchanges[node] for node in order)
+
+    def send(message):
+        assert count(cluster, KEYS) == [200, 200]
+        return over_the_wire(there)(message)
+
+    assert here.sync_with(send).transferred == 31
+    assert count(cluster, [*KEYS, b"missed"]) == [201, 201]
+
+
+def test_stale_node_gives_its_map_to_a_successor_if_its_peer_has_gone():
+    cluster = pair(KEYS)
+    outdate_node_0(cluster)
+    give_verdict(cluster)
+    assert cluster.exchanges[0].sync_with(over_the_wire(cluster.exchanges[cluster.add()])).peer_has_everything
+    cluster.sync(cluster.add(), 0)
+    assert count(cluster, KEYS) == [200, 200, 200, 200]
+
+
+@either_begins
+def test_comparison_goes_on_when_the_peer_returns(order):
+    cluster = pair(KEYS)
+    outdate_node_0(cluster, deleted=KEYS[:10])
+    give_verdict(cluster)
+    cluster.bootstraps[0].advance()
+    cluster.stores[0].put(b"own", b"v")
+    cluster.stores[1].delete(KEYS[10:20])
+    cluster.pass_seconds(2 * DAY)
+    assert (cluster.bootstraps[0].is_ready, count(cluster, KEYS)) == (True, [200, 180])
+    meet(cluster, order)
+    assert (count(cluster, KEYS), count(cluster, [b"own"])) == ([180, 180], [1, 1])
+
+
+def test_removals_are_bounded_for_each_message_and_watchers_learn_of_each():
+    cluster = pair(KEYS, budget=1000)
+    outdate_node_0(cluster, deleted=KEYS)
+    store, counts = cluster.stores[0], []
+    store.changes.start(lambda: None)
+    send = over_the_wire(cluster.exchanges[1])
+    cluster.exchanges[0].sync_with(lambda message: counts.append(store.key_count) or send(message))
+    assert max(map(int.__sub__, counts, [*counts[1:], 1])) < 40
+    assert sorted(each.key for each in store.changes.since(0, 999, 999) if each.entry.value is None) == sorted(KEYS)
+
+
+def test_vote_of_a_stale_node_has_no_doubted_value():
+    cluster = pair([b"deleted"])
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    give_verdict(cluster)
+    cluster.stores[0].put(b"own", b"v")
+    assert [key for key, _ in cluster.exchanges[0].push_message(deque([b"deleted", b"own"])).entries] == [b"own"]
+
+
+def test_key_that_another_stale_node_brings_back_is_removed_again():
+    cluster = pair([b"deleted"])
+    cluster.sync(companion := cluster.add(), 0)
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    requests, send = cluster.exchanges[0].sync_requests(SyncResult()), over_the_wire(cluster.exchanges[1])
+    cluster.stores[0].put(b"own", b"v")  # so that one more request follows the removal
+    message = next(requests)
+    while cluster.stores[0].get(b"deleted"):
+        message = requests.send(send(message))
+    cluster.sync(companion, 0)
+    assert count(cluster, [b"deleted"]) == [1, 0, 1]
+    while message:
+        message = requests.send(send(message))
+    assert count(cluster, [b"deleted"]) == [0, 0, 1]
+
+
+@either_begins
+def test_stale_node_keeps_its_increments_and_ttl_changes(order):
+    cluster = pair([b"plain"])
+    store, for_a_month = cluster.stores[0], encode_attributes(expiry(cluster.stores[0], 30 * DAY), flags=0)
+    cluster.stores[1].put_all(dict.fromkeys([b"counter", b"deleted"], (b"100", for_a_month)))
+    cluster.keep_in_sync(0, 1, seconds=2)
+    cluster.pass_seconds(1)
+    store.put(b"own", b"7")
+    for key in (b"counter", b"deleted", b"own counter"):
+        store.counters.add(key, 1)
+    for key in (b"plain", b"own", b"own counter"):
+        store.change_attributes(key, lambda _: for_a_month)
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    meet(cluster, order)
+    found = [cluster.stores[1].get(key) for key in (b"counter", b"own counter", b"own", b"plain")]
+    assert [entry.value for entry in found] == [b"101", b"1", b"7", b"v"]
+    assert {entry.expires_at for entry in found} == {expiry(store, 28 * DAY - 3)}
+    assert (count(cluster, [b"deleted"]), store.counters.is_counter(b"deleted")) == ([0, 0], False)
+    assert "removed 1 key that" in cluster.exchanges[0].metadata.staleness.warning
+
+
+# Pauses
+
+
+@either_begins
+@pytest.mark.parametrize("sets_ttl_later", [False, True])
+def test_paused_node_ends_no_session_and_brings_no_deleted_key_back(order, sets_ttl_later):
+    cluster = pair(KEYS)
+    log_in(cluster, sets_ttl_later=sets_ttl_later)
+    renew_for(cluster, hours=1, paused=[1])
+    cluster.stores[0].delete(KEYS[:10])
+    renew_for(cluster, hours=60, paused=[1])
+    meet(cluster, order)
+    assert (count(cluster, SESSIONS), count(cluster, KEYS)) == ([20, 20], [190, 190])
+
+
+@either_begins
+@pytest.mark.parametrize("paused", [(), (0, 1)], ids=["running", "paused"])
+@pytest.mark.parametrize("is_rewritten", [False, True])
+def test_key_that_got_its_first_ttl_in_a_partition_stays_gone(order, paused, is_rewritten):
+    cluster = pair([b"ended", b"kept"])
+    cluster.pass_seconds(5)
+    store = cluster.stores[1]
+    if is_rewritten:
+        store.write(b"ended", b"v", encode_attributes(expiry(store, 60)))
+    store.set_expiry(b"ended", expiry(store, 60))
+    for _ in range(30):
+        cluster.pass_seconds(HOUR, paused)
+    meet(cluster, order)
+    assert cluster.contents(0, 1) == [{b"kept": b"v"}] * 2
+
+
+@either_begins
+def test_stale_node_keeps_the_sessions_that_live_by_its_renewals(order):
+    cluster = pair(KEYS)
+    log_in(cluster)
+    cluster.stores[1].delete(KEYS[:10])
+    renew_for(cluster, hours=61)
+    meet(cluster, order)
+    assert (count(cluster, SESSIONS), count(cluster, KEYS)) == ([20, 20], [190, 190])
+
+
+def test_renewal_at_a_stale_node_does_not_undo_a_logout():
+    cluster = pair()
+    log_in(cluster, seconds=30 * DAY)
+    outdate_node_0(cluster, deleted=SESSIONS[:1])
+    cluster.stores[0].set_expiry(SESSIONS[0], expiry(cluster.stores[0], 30 * DAY))
+    meet(cluster, (0, 1))
+    assert count(cluster, SESSIONS) == [19, 19]
+
+
+# Clocks
+
+
+@either_begins
+@pytest.mark.parametrize("has_secret", [True, False])
+@pytest.mark.parametrize("deleted", [[], [b"token"]], ids=["no delete", "just after a delete"])
+def test_clock_that_was_two_days_ahead_ends_no_session(order, has_secret, deleted):
+    cluster = pair([b"token"])
+    cluster.stores[0].delete(deleted)
+    log_in(cluster)
+    cluster.leads[1] = 2 * DAY
+    cluster.pass_seconds(300)
+    if not has_secret:  # signatures need clocks that agree
+        cluster.sync(*order)
+    assert count(cluster, SESSIONS) == [20, 0]
+    cluster.leads[1] = 0
+    meet(cluster, order)
+    assert (count(cluster, SESSIONS), cluster.bootstraps[0].is_ready) == ([20, 20], True)
+
+
+def test_watermark_of_a_wrong_clock_in_an_earlier_release_ends_no_session():
+    cluster = pair()
+    log_in(cluster)
+    cluster.leads[1] = 2 * DAY
+    cluster.pass_seconds(300)
+    cluster.leads[1] = 0
+
+    def send(message):
+        answer = over_the_wire(cluster.exchanges[1])(message)
+        answer.sender = answer.sender._replace(gc_watermark=GcWatermark(expiry(cluster.stores[0], DAY - 302), 0))
+        return answer
+
+    cluster.exchanges[0].sync_with(send)
+    assert count(cluster, SESSIONS) == [20, 20]
+
+
+# Syncs that only the peer begins
+
+
+def test_busy_node_does_not_turn_stale_beside_a_peer_that_syncs_with_it():
+    cluster = pair(KEYS)
+    cluster.pass_seconds(DAY)
+    job = cluster.add()
+    for second in range(300):
+        cluster.stores[0].put(b"busy", b"%d" % second)
+        cluster.sync(job, 0)
+        cluster.pass_seconds(1)
+        assert cluster.bootstraps[0].is_ready
+
+
+def test_comparisons_that_a_peer_never_finishes_are_no_syncs():
+    cluster = pair(KEYS)
+    cluster.stores[1].delete(KEYS[:10])
+    for _ in range(30):
+        cluster.exchanges[0].answer(cluster.exchanges[1].opening_message())
+        cluster.exchanges[0].answer(cluster.exchanges[1].ping_message())
+        cluster.pass_seconds(HOUR)
+    meet(cluster, (1, 0))
+    assert count(cluster, KEYS) == [190, 190]
