@@ -46,6 +46,8 @@ class Traits(NamedTuple):
     """Whether the command runs a client's code."""
     is_transaction: bool = False
     """Whether the command is a transaction. On the local replica, its capacity check uses upper bounds of sizes."""
+    uses_all_keys: bool = False
+    """Whether the command must be isolated on all keys, not only its own, as a transaction with DBSIZE."""
     shows_version: bool = False
     """Whether the reply may have the version of a value: an ETag or a CAS ID."""
     is_quiet: bool = False

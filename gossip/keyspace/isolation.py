@@ -87,21 +87,33 @@ class KeyLocks:
         """
         thread = threading.get_ident()
         # This thread is already inside a `lock_long` block, which has locked the keys.
-        if thread in self.long_transactions:
+        if thread in self._locked:
             yield
             return
         own = None if keys is None else frozenset(keys)
+        with self.announced():
+            try:
+                with self.lock(own):
+                    self._locked[thread] = own
+                    if is_read_only:
+                        self._read_only.add(thread)
+                yield
+            finally:
+                with self.mutex:
+                    self._locked.pop(thread, None)
+                    self._read_only.discard(thread)
+                    self._released.notify_all()
+
+    @contextmanager
+    def announced(self) -> Iterator[None]:
+        """Lists this thread in `long_transactions`, so that `lock_long` needs no delay in the `with` block. Blocks."""
+        thread = threading.get_ident()
+        if thread in self.long_transactions:
+            yield
+            return
         self.long_transactions.add(thread)
         try:
             time.sleep(_ANNOUNCEMENT_SECONDS)
-            with self.lock(own):
-                self._locked[thread] = own
-                if is_read_only:
-                    self._read_only.add(thread)
             yield
         finally:
-            with self.mutex:
-                self._locked.pop(thread, None)
-                self._read_only.discard(thread)
-                self.long_transactions.discard(thread)
-                self._released.notify_all()
+            self.long_transactions.discard(thread)

@@ -106,10 +106,6 @@ def _lists_keys(command: Command) -> bool:
     return command.keys[:1] == (b"cachedump",)
 
 
-def _has_several_keys(command: Command) -> bool:
-    return len(command.keys) > 1
-
-
 class CommandSpec(NamedTuple):
     """The parser and handler of a memcached command, and the properties that the executor needs to know."""
 
@@ -175,8 +171,8 @@ def _change(parse: Callable[[list[bytes]], Command], run: Handler, effect: Effec
 COMMANDS: dict[bytes, CommandSpec] = {
     b"get": CommandSpec(arguments.read, read),
     b"gets": CommandSpec(arguments.read, read),
-    b"gat": CommandSpec(arguments.read_and_touch, read, IN_PLACE, is_slow=_has_several_keys),
-    b"gats": CommandSpec(arguments.read_and_touch, read, IN_PLACE, is_slow=_has_several_keys),
+    b"gat": CommandSpec(arguments.read_and_touch, read, IN_PLACE),
+    b"gats": CommandSpec(arguments.read_and_touch, read, IN_PLACE),
     b"set": _store(write)._replace(overwrites=_always, effect=OVERWRITE),
     b"add": _store_if(partial(write, condition=is_absent)),
     b"replace": _store_if(partial(write, condition=is_present)),

@@ -14,6 +14,7 @@ import socket
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import Any, NoReturn
 
 from gossip.atomic.errors import AtomicFailed
@@ -107,6 +108,8 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
     def _run(self, spec: CommandSpec, command: Command, value: bytes) -> _Result | Pending[_Result]:
         """Hands a command to the executor. If an atomic command runs again, `stats` counts its hit or miss again."""
         run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
+        if effect is IN_PLACE and len(command.keys) > 1:
+            return self._read_batch(command, effect)
         traits = _TRAITS[command.name == b"gats" or b"c" in command.options, not self._call.wants_acks]
         return self._executor.run(run, command.keys, effect, spec.is_slow(command), traits)
 
@@ -163,16 +166,20 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         def value_replies() -> Iterator[Reply]:
             for part in batches():
                 assert part.spec, "a line that was validated has a known command"
-                command = part.parse()
-                run = partial(self._read_on, command)
-                yield from _split_values(self._executor.run_slow_in_place(run, command.keys, part.spec.effect))
+                yield from _split_values(self._read_batch(part.parse(), part.spec.effect))
 
         # Sending has a time limit, because the long list of keys occupies part of the server's memory budget for large
         # requests until then, and other clients may be waiting for that memory.
         return self._stream_reply(value_replies(), self.server.limits.request_seconds)
 
-    def _read_on(self, command: Command, keyspace: Keyspace) -> Reply:
-        return read(self._items.on(keyspace), command, b"")
+    def _read_batch(self, command: Command, effect: Effect) -> Reply:
+        """Returns the reply to a `get`, `gets`, `gat` or `gats` of several keys. Blocks."""
+        if effect is READ:
+            return read(self._items.on(self._executor.replica_for(READ, is_slow=True)), command, b"")
+        hits = self._executor.change_each(
+            lambda key, keyspace: self._items.on(keyspace).read_and_touch((key,), command.exptime), command.keys
+        )
+        return values([*chain.from_iterable(hits)], with_cas=command.name == b"gats")
 
     def _stream_reply(self, items: Iterator[Reply], seconds: float = math.inf) -> Reply:
         """Sends a long reply as the client reads it, so that the reply is never in memory as a whole. Blocks.

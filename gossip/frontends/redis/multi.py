@@ -152,7 +152,12 @@ class TransactionRunner:
         self._acquire_memory(transaction, plan)
         # The watched keys are copied, because the connection stops watching them before a pending command runs.
         run = partial(self._run_on, transaction, plan, copy(self._watched))
-        traits = Traits(is_transaction=True, changes_session=not transaction.uses_only_keys, held_bytes=self.size)
+        traits = Traits(
+            is_transaction=True,
+            uses_all_keys=plan.uses_all_keys,
+            changes_session=not transaction.uses_only_keys,
+            held_bytes=self.size,
+        )
         outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow, traits)
         self.close()
         return then(outcome, _take_step)
