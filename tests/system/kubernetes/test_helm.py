@@ -35,8 +35,8 @@ SESSIONS = range(300)
 def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     chart, library = tmp_path / "shop", tmp_path / "shop" / "charts" / "gossipcar"
     template = HELM_TEMPLATE.replace("image: shop:1", f"image: {PUBLISHED}\n          command: {IDLE}")
-    write_chart(chart, template, (HELM_VALUES + HELM_SEED).replace(PUBLISHED, TAGS["0.11.0"]))
-    write_release("0.11.0", tmp_path, "deploy/helm")
+    write_chart(chart, template, (HELM_VALUES + HELM_SEED).replace(PUBLISHED, TAGS["0.12.0"]))
+    write_release("0.12.0", tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)
 
@@ -65,7 +65,7 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
         check("blue", "20")
 
         shutil.copytree(HELM, library, dirs_exist_ok=True)
-        edit("values.yaml", TAGS["0.11.0"], PUBLISHED)
+        edit("values.yaml", TAGS["0.12.0"], PUBLISHED)
         (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
         run(BLOCK_SETUP[1])  # a deploy script repeats it
         run(UPGRADE)

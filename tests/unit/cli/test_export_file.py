@@ -17,8 +17,9 @@ from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
 
-EXPORT_OF_0_6, EXPORT_OF_0_9, EXPORT_OF_0_10, EXPORT_OF_0_11 = (
-    (Path(__file__).parent / "exports" / f"{version}.jsonl").read_bytes() for version in ("0.6", "0.9", "0.10", "0.11")
+EXPORT_OF_0_6, EXPORT_OF_0_9, EXPORT_OF_0_10, EXPORT_OF_0_11, EXPORT_OF_0_12 = (
+    (Path(__file__).parent / "exports" / f"{version}.jsonl").read_bytes()
+    for version in ("0.6", "0.9", "0.10", "0.11", "0.12")
 )
 """Written by `export` of these releases. Every later release must import them whole, so never change the files."""
 
@@ -124,7 +125,9 @@ def test_export_of_0_6_imports_whole(policy, options):
 
 
 @pytest.mark.parametrize(
-    ("export", "keys"), [(EXPORT_OF_0_9, 39), (EXPORT_OF_0_10, 68), (EXPORT_OF_0_11, 78)], ids=["0.9", "0.10", "0.11"]
+    ("export", "keys"),
+    [(EXPORT_OF_0_9, 39), (EXPORT_OF_0_10, 68), (EXPORT_OF_0_11, 78), (EXPORT_OF_0_12, 83)],
+    ids=["0.9", "0.10", "0.11", "0.12"],
 )
 def test_export_of_a_release_with_sorted_sets_is_imported_whole(export, keys):
     api, (batch,) = Api(), batches_of(export)
