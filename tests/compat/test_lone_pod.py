@@ -1,4 +1,4 @@
-"""A pod that was alone for longer than tombstones last keeps its map, also beside pods of 0.11."""
+"""A pod that was alone for longer than tombstones last keeps its map, also beside earlier releases."""
 
 import random
 import signal
@@ -22,6 +22,7 @@ pytestmark = pytest.mark.independent
 KEYS = 300
 TOMBSTONE_SECONDS = 10
 GRACE_SECONDS = 7.5
+VERDICT = "it was out of sync for"
 
 
 class Pods(ExitStack):
@@ -32,7 +33,7 @@ class Pods(ExitStack):
         (folder / "secret").write_text("a secret that all pods share")
         self.flags = [f"--peer-secret-file={folder}/secret", f"--tombstone-ttl={TOMBSTONE_SECONDS}"]
         self.ports = free_ports(6)
-        self._roots = {"new": ROOT, "0.11": check_out("0.11.0", tmp_path_factory)}
+        self._roots = {"new": ROOT} | {name: check_out(f"{name}.0", tmp_path_factory) for name in ("0.11", "0.12")}
 
     def start(self, number, release="new", peers=None):
         flags = *self.flags, "--bootstrap-policy=strict", "--wait-for-successor=on", peers_flag(peers or self.ports)
@@ -59,9 +60,11 @@ def pods(tmp_path, tmp_path_factory):
         yield started
 
 
-def write_keys(node):
-    values = {f"key-{number}": {"value": random.Random(number).randbytes(20).hex()} for number in range(KEYS)}
-    assert requests.post(f"{node.url}/map", json=values, timeout=10).ok
+def write_keys(node, count=KEYS):
+    for start in range(0, count, 1000):
+        numbers = range(start, min(count, start + 1000))
+        values = {f"key-{number}": {"value": random.Random(number).randbytes(20).hex()} for number in numbers}
+        assert requests.post(f"{node.url}/map", json=values, timeout=60).ok
 
 
 @contextmanager
@@ -87,20 +90,19 @@ def stop(node):
     assert node.process.wait(60) == 0
 
 
-def watch(nodes, seconds):
+def watch(nodes, seconds, keys=KEYS):
     """Checks for this long that the nodes stay ready with all keys."""
     end = time.monotonic() + seconds
 
     def has_ended():
         assert [(stats["entries"], stats["notReadyBecause"]) for stats in map(RunningNode.stats, nodes)] == [
-            (str(KEYS), "")
+            (str(keys), "")
         ] * len(nodes)
         return time.monotonic() > end
 
     wait_until(has_ended, seconds + 30, pause=0.2)
 
 
-@pytest.mark.ordinary_cases("0.11")
 @pytest.mark.parametrize("release", ["new", "0.11"])
 def test_new_pods_that_cannot_copy_the_map_leave_it_alone(pods, release):
     gate = pods.enter_context(Gate())
@@ -117,9 +119,8 @@ def test_new_pods_that_cannot_copy_the_map_leave_it_alone(pods, release):
     watch([lone, *new], 2)
 
 
-@pytest.mark.ordinary_cases("0.11-new")
 @pytest.mark.parametrize(("before", "after"), [("new", "new"), ("0.11", "new"), ("new", "0.11")])
-def test_no_pod_drops_the_map_after_a_scale_up(pods, before, after):
+def test_no_pod_turns_stale_after_a_scale_up(pods, before, after):
     lone, new = pods.start_lone_pod(before), []
     with busy(lone):
         for number in (2, 3, 4):
@@ -130,10 +131,9 @@ def test_no_pod_drops_the_map_after_a_scale_up(pods, before, after):
     received = [pod.stats()["nEntriesIn"] for pod in (lone, *new)]
     watch([lone, *new], 2 * GRACE_SECONDS + 3)
     assert [pod.stats()["nEntriesIn"] for pod in (lone, *new)] == received
-    assert [pod.log for pod in (lone, *new) if "dropped" in pod.log] == []
+    assert [pod.log for pod in (lone, *new) if VERDICT in pod.log] == []
 
 
-@pytest.mark.release
 def test_each_successor_of_a_lone_pod_copies_the_map_once(pods):
     pod = pods.start_lone_pod("0.11")
     for number, release in enumerate(["new", "new", "0.11", "new"], 2):
@@ -143,12 +143,13 @@ def test_each_successor_of_a_lone_pod_copies_the_map_once(pods):
         wait_until(successor.is_ready)
         received = successor.stats()["nEntriesIn"]
         watch([successor], TOMBSTONE_SECONDS)
-        assert (successor.stats()["nEntriesIn"], "dropped" in successor.log) == (received, False)
+        assert (successor.stats()["nEntriesIn"], VERDICT in successor.log) == (received, False)
         pod = successor
 
 
-@pytest.mark.ordinary_cases("0.11-new")
-@pytest.mark.parametrize(("cut_off", "other"), [("new", "new"), ("0.11", "new"), ("new", "0.11")])
+@pytest.mark.parametrize(
+    ("cut_off", "other"), [("new", "new"), ("0.12", "new"), ("new", "0.12"), ("0.11", "new"), ("new", "0.11")]
+)
 def test_paused_pod_brings_no_deleted_key_back(pods, cut_off, other):
     paused, active = pods.start(0, cut_off), pods.start(1, other)
     wait_until(lambda: paused.is_ready() and active.is_ready())
@@ -162,14 +163,48 @@ def test_paused_pod_brings_no_deleted_key_back(pods, cut_off, other):
     paused.process.send_signal(signal.SIGCONT)
     wait_until(have_equal_stores([paused, active], KEYS - 1))
     if cut_off == "new":
-        assert paused.log.count('msg="dropped the local replica" keys=300 because="it was out of sync for') == 1
+        wait_until(lambda: "removed keys" in paused.log)
+        assert paused.log.count('msg="removed keys that its peers lack" keys=1 because="it was out of sync for') == 1
         report = doctor(*pods.flags, f"--client-port={paused.client_port}", f"--peer-port={paused.peer_port}")
-        assert ["the node dropped 300 keys to copy its peers' map" in line for line in report.about("replica")] == [
-            True
-        ]
+        assert ["it has removed 1 key that its peers lack" in line for line in report.about("replica")] == [True]
 
 
-@pytest.mark.release
+def test_busy_pod_does_not_turn_stale_beside_a_job_that_it_cannot_call(pods):
+    lone = pods.start_lone_pod("new", peers=pods.ports[:2])
+    with busy(lone):
+        wait_until(pods.start(2).is_ready)
+        watch([lone], 2 * GRACE_SECONDS + 5)
+    assert VERDICT not in lone.log
+
+
+@pytest.mark.parametrize(
+    ("release", "then"), [("new", "serves"), ("new", "stops"), ("0.12", "gets a peer"), ("0.11", "stops")]
+)
+def test_pod_keeps_its_map_if_its_peer_dies_after_a_needless_verdict(pods, release, then, is_full_run):
+    gate, keys = pods.enter_context(Gate()), 20_000 if is_full_run else KEYS
+    pods.flags.append("--stop-seconds=120")
+    pod = pods.start(0, peers=[gate.proxy(pods.ports[1]), pods.ports[2]])
+    peer = pods.start(1, release, peers=[gate.proxy(pods.ports[0])])
+    wait_until(lambda: pod.is_ready() and peer.is_ready(), 120)
+    write_keys(peer, keys)
+    wait_until(have_equal_stores([pod, peer], keys), 120)
+    watch([pod, peer], GRACE_SECONDS + 2, keys)
+    gate.max_bytes = 0
+    write_keys(peer)
+    assert peer.put("temporary", b"1") == 201
+    assert requests.delete(f"{peer.url}/map/temporary", timeout=10).status_code == 204
+    wait_until(lambda: peer.stats()["tombstoneBytes"] == "0", what="tombstone GC")
+    gate.max_bytes = 1400  # lets the verdict pass, but no comparison end
+    wait_until(lambda: VERDICT in pod.log)
+    peer.kill()
+    if then == "stops":
+        pod.process.terminate()
+        wait_until(lambda: "waiting for a successor" in pod.log, 120)
+    holder = pod if then == "serves" else pods.start(2)
+    wait_until(holder.is_ready, 120)
+    assert holder.stats()["entries"] == str(keys)
+
+
 @pytest.mark.alone  # the pods must meet within the grace period
 @pytest.mark.parametrize("others", ["new", "0.11"])
 def test_cut_off_pod_brings_no_deleted_key_back_through_a_new_pod(pods, others):

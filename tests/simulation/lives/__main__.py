@@ -4,14 +4,17 @@ import argparse
 import gc
 import sys
 import time
+from collections import Counter
 from multiprocessing import Pool
 
+from tests.simulation.lives.excuses import report
 from tests.simulation.lives.life import Life
 
 
 def verdict(seed):
-    violation = Life(seed).run()
-    return violation and f"seed {seed}: {violation}"
+    life = Life(seed)
+    violation = life.run()
+    return violation and f"seed {seed}: {violation}", life.excuses
 
 
 def speed_up():
@@ -29,11 +32,14 @@ def main():
         violation = life.run()
         print(*life.history, sep="\n")
         return 1 if violation else 0
-    seeds, failures = range(int(first), int(last) + 1), 0
+    seeds, failures, excuses = range(int(first), int(last) + 1), 0, Counter()
     with Pool(initializer=speed_up) as pool:
-        for line in filter(None, pool.imap(verdict, seeds, chunksize=5)):
-            failures += 1
-            print(line, flush=True)
+        for line, used in pool.imap(verdict, seeds, chunksize=5):
+            excuses.update(used)
+            if line:
+                failures += 1
+                print(line, flush=True)
+    print(report(excuses))
     print(f"{len(seeds) - failures} passed, {failures} failed")
     return 1 if failures else 0
 

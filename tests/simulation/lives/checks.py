@@ -1,16 +1,21 @@
 """What must hold at each step of a life. `Checks` judges by what really happened, which no node can know.
 
-Clients write each key once, and delete it at most once. An application that finds no map *founds* one: it writes keys
-that nobody deletes. A pod *has* that map if it holds them all. Times are `Timeline.age`, unless they say otherwise.
+These checks follow the keys that are written once (`application.py`). An application that finds no map *founds* one: it
+writes keys that nobody deletes. A pod *has* that map if it holds them all. Times are `Timeline.age`, unless they say
+otherwise.
 
-Each exception names the section of the manual that states it. `life.py` has the fifth check, that of recovery.
+`life.py` has the fifth check, that of recovery, and `survival.py` the clients' own.
 """
 
 import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 
-from gossip.sync.round.initiator import REQUEST_SECONDS
+from gossip.clock import MICROS
+from tests.simulation.lives.excuses import Excuse
+
+OVERLOOKED_SYNCS = 2
+"""A node doesn't see the end of a sync whose last differences a push has just removed."""
 
 
 class Violation(BaseException):
@@ -23,7 +28,7 @@ class Violation(BaseException):
 
 @dataclass
 class _Copy:
-    """One copy of the map at a sidecar, from its start or from its latest drop."""
+    """A sidecar's copy of the map."""
 
     began: float
     """The earliest start among this copy and the unfinished copies that it has been compared with."""
@@ -33,9 +38,11 @@ class _Copy:
     heard: dict = field(default_factory=dict)
     """A vector clock: for each sidecar, up to when a chain of complete syncs has brought all its writes."""
     noticed: dict = field(default_factory=dict)
-    """`heard` as of the last sync that it began. Guarantees, "Network partitions": it may overlook the others."""
+    """`heard` as of the last sync that it began."""
+    answered: list = field(default_factory=list)
+    """`heard` as of each sync that a peer has begun since. A node may overlook up to `OVERLOOKED_SYNCS`."""
     may_have_heard: dict = field(default_factory=dict)
-    """Like `heard`, from any requests between sidecars with equal values. A node may count some of those as syncs."""
+    """Like `heard`, from any request of a sidecar whose values it has. A node may count some of those as syncs."""
     sources: dict = field(default_factory=dict)
     """For each sidecar whose entries it got before it was ready: `heard` of that sidecar, as it was then."""
     settled_deletes: frozenset = frozenset()
@@ -49,7 +56,8 @@ class _Truth:
     copy: _Copy
     first_ready: float = math.inf
     is_ready: bool = False
-    dropped_monotonic: float = -math.inf
+    has_verdict: bool = False
+    """Whether it has turned out stale in this step."""
     values: set = field(default_factory=set)
     tombstones: set = field(default_factory=set)
     unsynced: set = field(default_factory=set)
@@ -57,8 +65,8 @@ class _Truth:
     values_at_stop: set | None = None
     answered_at: dict = field(default_factory=dict)
     """By IP address: the sidecar with which it last had a sync there."""
-    lost: set = field(default_factory=set)
-    """The keys that it has dropped in this step, and that nobody has deleted."""
+    seen_deletes: set = field(default_factory=set)
+    """The keys whose tombstones it has ever had."""
 
 
 def _latest(one, other):
@@ -69,22 +77,27 @@ def _latest(one, other):
 class Checks:
     """Watches the sidecars of the Deployment, and raises `Violation`."""
 
-    def __init__(self, timeline, network, settings):
+    def __init__(self, timeline, network, settings, excuse, on_risk):
+        """`excuse` gets each `Excuse` that is used, and `on_risk` each verdict, copy or handover with its sidecars."""
         self.maps = []
         """The keys of each map that was founded."""
         self._timeline, self._network = timeline, network
+        self._excuse, self._on_risk = excuse, on_risk
         self._truths = {}
+        self._wrong_clock_until = -math.inf
+        is_small = settings.max_store_bytes < 2**20
+        self._tombstone_seconds = min(settings.tombstone_ttl, 300 if is_small else math.inf)
         self._recent_seconds = 0.75 * min(settings.tombstone_ttl, 300)
-        """Guarantees, "Network partitions": no pod drops its replica after a shorter time without a sync."""
+        """Guarantees, "Network partitions": no pod is stale after a shorter time without a sync."""
         self._deletes = {}
-        """For each deleted key: when that was, and the maps of the pods that held it. The maps are None if they
-        differed, or the key's writer had not synced since the write."""
+        """For each deleted key: when that was, and the maps of the pods that held it. An excuse replaces the maps
+        if they differed, or the key's writer had not synced since the write."""
         self._holders = defaultdict(dict)
         """For each key: from when until when each sidecar held its value, without regard to breaks."""
         self._requests = []
 
     def watch(self, sidecar):
-        self._truths[sidecar] = _Truth(self._new_copy({}))
+        self._truths[sidecar] = _Truth(_Copy(self._timeline.age, self._timeline.now, len(self.maps)))
         sidecar.store.on_change(lambda key, old, new: self._on_change(sidecar, key, new))
         on_sync = sidecar.bootstrap.on_sync
 
@@ -93,9 +106,6 @@ class Checks:
             on_sync(address, result)
 
         sidecar.bootstrap.on_sync = note_sync
-
-    def _new_copy(self, may_have_heard):
-        return _Copy(self._timeline.age, self._timeline.now, len(self.maps), may_have_heard=may_have_heard)
 
     def values_of(self, sidecar):
         return self._truths[sidecar].values
@@ -115,8 +125,21 @@ class Checks:
     def on_delete(self, sidecar, key):
         maps = self.maps_of(sidecar)
         others = [holder for holder in self._holders[key] if holder.is_alive and holder is not sidecar]
-        is_shared = all(self.maps_of(other) == maps and key not in self._truths[other].unsynced for other in others)
-        self._deletes.setdefault(key, (self._timeline.age, maps if is_shared else None))
+        if any(key in self._truths[other].unsynced for other in others):
+            maps = Excuse.RETURN_FROM_WRITER
+        elif any(self.maps_of(other) != maps for other in others):
+            maps = Excuse.RETURN_FROM_OTHER_MAP
+        self._deletes.setdefault(key, (self._timeline.age, maps))
+
+    def on_wrong_clock(self):
+        """Notes that a clock has just been set, to a wrong time or back."""
+        is_wrong = any(machine.clock_lead for machine in self._network.machines)
+        self._wrong_clock_until = math.inf if is_wrong else self._timeline.age
+
+    def on_verdict(self, sidecar):
+        self._truths[sidecar].has_verdict = True
+        if sidecar.bootstrap.reads.is_open:
+            raise Violation("stale reads", f"{sidecar} knows that it is stale, and goes on answering reads")
 
     def on_request(self, sender, receiver):
         if sender in self._truths and receiver in self._truths:
@@ -124,26 +147,30 @@ class Checks:
             one, other = self._truths[sender], self._truths[receiver]
             if not (one.is_ready or other.is_ready):
                 one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
-            if one.values == other.values:
+            if one.values - other.values <= self._deletes.keys():
                 other.copy.may_have_heard = _latest(other.copy.may_have_heard, self._may_have_heard(sender))
 
     def after_step(self, sidecar):
         if not (truth := self._truths.get(sidecar)):
             return
         was_ready, truth.is_ready = truth.is_ready, sidecar.bootstrap.is_ready
-        if truth.lost or (was_ready and not truth.is_ready):
-            self._check_drop(sidecar, was_ready)
-            # Its earlier messages may still arrive.
-            in_flight, truth.dropped_monotonic = self._may_have_heard(sidecar), self._timeline.now
-            truth.lost, truth.copy = set(), self._new_copy(in_flight)
-        if truth.is_ready and not was_ready:
-            truth.first_ready = min(truth.first_ready, self._timeline.age)
+        if truth.has_verdict or (was_ready and not truth.is_ready):
+            truth.has_verdict = False
+            self._check_verdict(sidecar)
+            self._on_risk("verdict", sidecar, sidecar.peer)
+        if truth.is_ready and not sidecar.has_been_ready:
+            sidecar.has_been_ready, truth.first_ready = True, self._timeline.age
             self._check_start(sidecar)
+            self._on_risk("copy", *truth.copy.sources)
         if sidecar.store.draining and truth.values_at_stop is None:
             truth.values_at_stop = {*truth.values}
 
     def _on_change(self, sidecar, key, entry):
+        if not key.startswith((b"lasting", b"token")):
+            return
         truth, age = self._truths[sidecar], self._timeline.age
+        if entry and entry.stamp > self._timeline.wall_micros() + MICROS:  # the clock's repair is still to come
+            self._wrong_clock_until = max(self._wrong_clock_until, age)
         truth.tombstones.discard(key)
         if entry and entry.value is not None:
             truth.values.add(key)
@@ -153,21 +180,18 @@ class Checks:
                 truth.unsynced.add(key)
             elif not truth.is_ready:
                 self._on_copied(truth.copy, sidecar.peer)
-            if truth.is_ready and key in truth.copy.settled_deletes:
+            if truth.is_ready and (key in truth.seen_deletes or key in truth.copy.settled_deletes):
                 self._check_return(sidecar, key)
             return
         if entry:
             truth.tombstones.add(key)
+            truth.seen_deletes.add(key)
         if key in truth.values:
             truth.values.remove(key)
             self._holders[key][sidecar] = self._holders[key][sidecar][0], age
-            if key not in self._deletes:
-                truth.lost.add(key)
 
     def _on_copied(self, copy, peer):
         source = self._truths[peer]
-        if self._timeline.now < source.dropped_monotonic + REQUEST_SECONDS:
-            copy.began = -math.inf  # the entries may be from before the drop
         if source.is_ready or source.copy.heard:
             copy.sources[peer] = self._heard_by(peer)
         if not source.is_ready:
@@ -180,30 +204,34 @@ class Checks:
         if result.is_finished:
             answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
             one.copy.heard = one.copy.noticed = _latest(one.copy.heard, answered)
+            one.copy.answered.clear()
         if not result.in_sync:
             return
         other.copy.heard, one.unsynced, other.unsynced = _latest(other.copy.heard, answered), set(), set()
+        other.copy.answered.append(other.copy.heard)
         settled = one.copy.settled_deletes | other.copy.settled_deletes
         if one.is_ready and other.is_ready:
             ages = {key: self._timeline.age - self._deletes[key][0] for key in one.tombstones - settled}
             settled |= {key for key, age in ages.items() if self._recent_seconds / 2 < age < self._recent_seconds}
         one.copy.settled_deletes = other.copy.settled_deletes = settled - one.values
 
-    # 1. A pod that has the map loses no key, and stays ready, unless it may really have missed a delete.
+    # 1. A pod doesn't turn stale, unless it may really have missed a delete.
 
-    def _check_drop(self, sidecar, was_ready):
+    def _check_verdict(self, sidecar):
         truth, peer = self._truths[sidecar], sidecar.peer
-        have_synced = (truth.copy.heard | truth.copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
-        had_same_map = have_synced or any(self.maps[number - 1] & truth.lost for number in self.maps_of(peer))
-        if had_same_map and self._may_have_missed_delete(truth.copy.noticed | {sidecar: self._timeline.age}, peer):
+        copy, age = truth.copy, self._timeline.age
+        have_synced = (copy.heard | copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
+        had_same_map = have_synced or any(self.maps[number - 1] & truth.values for number in self.maps_of(peer))
+        *_, noticed = copy.noticed, *copy.answered[:-OVERLOOKED_SYNCS]
+        if had_same_map and self._may_have_missed_delete(noticed | {sidecar: age}, peer):
             return
-        if was_ready:
-            has_keys = any(keys & self.values_of(peer) for keys in self.maps if keys & truth.lost) or not truth.lost
-            text = f"{sidecar} has dropped {len(truth.lost)} keys for {peer}, but has missed no delete"
-            raise Violation("needless drop" if has_keys else "lost map", text)
-        is_stalled = self._timeline.age - truth.copy.began >= self._recent_seconds
-        if not (is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in truth.copy.sources.values())):
-            raise Violation("second copy", f"{sidecar} has dropped its copy for {peer}, but has missed no delete")
+        if not sidecar.has_been_ready:
+            is_stalled = age - copy.began >= self._recent_seconds
+            if is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in copy.sources.values()):
+                return
+        if copy.began > self._wrong_clock_until:
+            raise Violation("needless verdict", f"{sidecar} is stale for {peer}, but has missed no delete")
+        self._excuse(Excuse.WRONG_CLOCK)
 
     def _may_have_missed_delete(self, heard, peer):
         """Returns whether `peer` knows of a time long ago in which a pod had clients, and which `heard` lacks."""
@@ -213,11 +241,31 @@ class Checks:
             for sidecar, until in self._may_have_heard(peer).items()
         )
 
-    # 2. No deleted key returns. Guarantees, "Network partitions", has the exceptions. A key may return to a pod that
-    #    was alone at the delete, from its writer, from another map, or from several pods unless they have just met.
+    # 2. No deleted key returns.
 
     def _check_return(self, sidecar, key):
+        deleted, _ = self._deletes[key]
+        if not (excuse := self._excuse_for_return(sidecar, key)):
+            seconds = self._timeline.age - deleted
+            text = f"{key.decode()}, deleted {seconds:.1f} s ago, returns from {sidecar.peer} to {sidecar}"
+            raise Violation("resurrection", text)
+        self._excuse(excuse)
+        for truth in self._truths.values():
+            truth.copy.settled_deletes -= {key}
+            truth.seen_deletes -= {key}
+
+    def _excuse_for_return(self, sidecar, key):
         (deleted, maps), age, holders = self._deletes[key], self._timeline.age, self._holders[key]
+        if min(begin for begin, _ in holders.values()) <= self._wrong_clock_until:
+            return Excuse.WRONG_CLOCK
+        if age - deleted < self._tombstone_seconds - 1:
+            return None
+        if isinstance(maps, Excuse):
+            return maps
+        if not self.maps_of(sidecar) == self.maps_of(sidecar.peer) == maps:
+            return Excuse.RETURN_FROM_OTHER_MAP
+        if key not in self._truths[sidecar].copy.settled_deletes:
+            return Excuse.RETURN_TO_SINGLE_POD
 
         def held(holder, at):
             begin, end = holders.get(holder, (0, 0))
@@ -227,11 +275,7 @@ class Checks:
         later = (request for request in self._requests if request[0] > deleted + self._recent_seconds / 6)
         met = next((at for at, one, other in later if held(one, at) and held(other, at)), math.inf)
         has_just_met = met > max(age - min(60, self._recent_seconds), deleted + self._recent_seconds * 4 / 3)
-        if has_just_met and self.maps_of(sidecar) == self.maps_of(sidecar.peer) == maps:
-            text = f"{key.decode()}, deleted {age - deleted:.1f} s ago, returns from {sidecar.peer} to {sidecar}"
-            raise Violation("resurrection", text)
-        for truth in self._truths.values():
-            truth.copy.settled_deletes -= {key}
+        return None if has_just_met else Excuse.RETURN_FROM_GROUP
 
     # 3. A strict pod doesn't turn ready without the map while a pod that has it answers.
 
@@ -265,15 +309,21 @@ class Checks:
         looks_current = {pod.host for pod in listed} & {other.pod.host for other in (sidecar, *asked)}
         is_older_than_sidecar = sidecar.pod not in listed or sidecar.pod.restarts > 1
         if looks_current and is_older_than_sidecar and holder.pod not in listed:
+            self._excuse(Excuse.START_BEHIND_OLD_DNS)
             return False
         here, there = sidecar.pod.machine, holder.pod.machine
-        return here is there or max(here.silent_until, there.silent_until) < self._truths[sidecar].copy.began_monotonic
+        silent_until = -math.inf if here is there else max(here.silent_until, there.silent_until)
+        if max(silent_until, holder.pod.closed_until) >= self._truths[sidecar].copy.began_monotonic:
+            self._excuse(Excuse.START_BEHIND_SILENCE)
+            return False
+        return True
 
     # 4. `handed over` is true.
 
     def on_handed_over(self, sidecar, address):
         truth = self._truths[sidecar]
-        successor = truth.answered_at[address.host]
+        successor = sidecar.successor = truth.answered_at[address.host]
         missing = (truth.values_at_stop & truth.values) - self.values_of(successor) - self._deletes.keys()
         if missing:
             raise Violation("false handover", f"{successor} lacks {len(missing)} keys of {sidecar}")
+        self._on_risk("handover", successor)

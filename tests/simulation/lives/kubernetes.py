@@ -1,4 +1,4 @@
-"""A small model of Kubernetes: a Deployment with its ReplicaSets, the kubelet, a headless Service and a DNS cache."""
+"""A model of Kubernetes: a Deployment with its ReplicaSets, Jobs, the kubelet, a headless Service and a DNS cache."""
 
 import math
 from collections import Counter
@@ -31,21 +31,28 @@ class Pod:
     restarts: int = 0
     is_ready: bool = False
     """Whether the sidecar has passed its startup probe, so that the application runs."""
-    is_terminating: bool = False
+    is_job: bool = False
+    deleted_at: float = math.inf
+    closed_until: float = -math.inf
+    """When a policy stopped dropping the connections to it; infinite while that lasts."""
+
+    @property
+    def is_terminating(self):
+        return self.deleted_at < math.inf
 
 
 class Deployment:
     """Keeps `replicas` pods of `template` running, with Kubernetes' default strategy."""
 
-    def __init__(self, timeline, network, rng, settings, replicas, dns_seconds, note, on_start):
-        """`dns_seconds` is how long DNS caches an answer. `on_start` gets each sidecar before it runs."""
+    def __init__(self, timeline, network, rng, settings, replicas, dns_seconds, note, on_start, on_exit):
+        """`dns_seconds` is how long DNS caches an answer. `on_start` and `on_exit` get each sidecar."""
         self.replicas = replicas
         self.template = Template(1, settings.cluster_name)
         self.pods = []
         self.strangers = []
         """The pods of another application, which have got the address of a deleted pod."""
         self._timeline, self._network, self._rng, self._settings = timeline, network, rng, settings
-        self._note, self._on_start = note, on_start
+        self._note, self._on_start, self._on_exit = note, on_start, on_exit
         self._replica_sets = Counter()
         self._numbers = count(1)
         self._dns_seconds, self._dns_answer, self._dns_expiry = dns_seconds, [], -math.inf
@@ -53,7 +60,7 @@ class Deployment:
 
     @property
     def active_pods(self):
-        return [pod for pod in self.pods if not pod.is_terminating]
+        return [pod for pod in self.pods if not (pod.is_terminating or pod.is_job)]
 
     @property
     def sidecars(self):
@@ -68,17 +75,25 @@ class Deployment:
     def delete(self, pod):
         """Stops the application, and then the sidecar."""
         if not pod.is_terminating:
-            pod.is_terminating = True
+            pod.deleted_at = self._timeline.now
             self._note(pod.name, "is deleted")
             self._on_machine(pod, self._rng.uniform(0, 2), partial(self._terminate, pod))
             self._on_machine(pod, GRACE_PERIOD_SECONDS, partial(self._remove, pod))
 
     def crash(self, pod):
         """Kills a pod's sidecar. The kubelet restarts it."""
-        if pod.sidecar:
+        if pod.sidecar and not pod.machine.is_paused:
             self._note(pod.sidecar, "crashes")
+            pod.sidecar.has_crashed = True
             self._kill(pod)
             self._on_machine(pod, self._rng.choice([1, 10]), partial(self._start_sidecar, pod))
+
+    def run_job(self, seconds, is_closed):
+        """Runs a pod that shares the map. If it `is_closed`, an ingress policy has forgotten it."""
+        if pod := self._create(self.template):
+            pod.is_job, pod.closed_until = True, math.inf if is_closed else -math.inf
+            self._note(pod.name, "belongs to a Job" + (", and accepts no connections" if is_closed else ""))
+            self._timeline.call_later(seconds, partial(self.delete, pod))
 
     def _reconcile(self):
         self._timeline.call_later(1, self._reconcile)
@@ -109,7 +124,7 @@ class Deployment:
     def _create(self, template):
         machines = [machine for machine in self._network.machines if not machine.is_paused]
         if not machines:
-            return
+            return None
         number = next(self._numbers)
         free = [host for host in (f"10.0.0.{each}" for each in range(1, 60)) if host not in self._network.pods]
         host = free[0] if self._rng.random() < 0.3 else self._rng.choice(free)  # the first was most likely in use
@@ -118,6 +133,7 @@ class Deployment:
         self._network.pods[host] = pod
         self._note(pod.name, f"is created on machine {pod.machine.name} at {host}, from revision {template.revision}")
         self._on_machine(pod, self._rng.choice([0.1, 1, 1, 8]) * self._rng.random(), partial(self._start_sidecar, pod))
+        return pod
 
     def _start_sidecar(self, pod):
         if pod.is_terminating:
@@ -167,6 +183,8 @@ class Deployment:
     def _kill(self, pod):
         if pod.sidecar:
             pod.sidecar.kill()
+            if pod.template:
+                self._on_exit(pod.sidecar)
         pod.sidecar, pod.is_ready = None, False
 
     def _on_machine(self, pod, seconds, act):
@@ -182,4 +200,5 @@ class Deployment:
 
     def close(self):
         for pod in self._network.pods.values():
-            self._kill(pod)
+            if pod.sidecar:
+                pod.sidecar.kill()

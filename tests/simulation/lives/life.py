@@ -9,16 +9,17 @@ from itertools import count
 from textwrap import shorten
 
 from gossip.observability.logs import Logfmt, faults_log
+from tests.simulation.lives.application import Application
 from tests.simulation.lives.checks import Checks, Violation
 from tests.simulation.lives.kubernetes import Deployment, Template
 from tests.simulation.lives.network import SMALL_BYTES, Network
+from tests.simulation.lives.survival import Survival
 from tests.simulation.lives.virtual_time import Timeline
 from tests.support.outside import settings_with
 
 EVENTS = 8
-FOUNDING_KEYS = 30
-WRITE_SECONDS = 3
-"""Mean time between two writes of an application, each with a delete."""
+DEATH_CHANCES = {"verdict": 0.4, "copy": 0.04, "handover": 0.06}
+"""By step: the chance for each of its pods that it crashes or is deleted just after it."""
 MAX_SPEED = 50
 """Maximum speed-up of the wall clock while pods can sync, because they must do so often within a tombstone's life."""
 START_SECONDS, CONVERGENCE_SECONDS = 120, 60
@@ -31,6 +32,8 @@ class Life(logging.Handler):
     def __init__(self, seed):
         super().__init__(logging.INFO)
         self.history = []
+        self.excuses = set()
+        """Each `Excuse` that a check has used."""
         self._rng = rng = random.Random(seed)
         random.seed(seed)  # for the jitter of DNS lookups
         choices = {
@@ -39,7 +42,7 @@ class Life(logging.Handler):
             "TOMBSTONE_TTL": rng.choice(["10", "600", "86400", "86400"]),
             "MAX_STORE_BYTES": rng.choice(["64000", "64Mi"]),  # a small map drops tombstones early, above 62
         }
-        self._has_long_faults = seed % 4 == 1
+        self._has_long_faults = seed % 2 == 1
         """Whether faults outlast tombstones among several pods. By chance alone, few lives would have that."""
         if self._has_long_faults:
             choices["TOMBSTONE_TTL"] = rng.choice(["10", "600"])
@@ -48,16 +51,25 @@ class Life(logging.Handler):
         )
         self._timeline = timeline = Timeline()
         self._network = network = Network(timeline)
-        self._checks = checks = Checks(timeline, network, settings)
+        self._checks = checks = Checks(timeline, network, settings, self._excuse, self._maybe_kill)
+        self._survival = survival = Survival(timeline, self._excuse)
+        session_seconds = settings.tombstone_ttl * rng.choice([0.7, 1, 5])
+        self._application = Application(
+            rng, checks, survival, network.machines, self._note, session_seconds, has_sticky_users=self._has_long_faults
+        )
         timeline.after_step, network.on_request = checks.after_step, checks.on_request
-        self._key_numbers, self._revisions = count(1), count(2)
+        self._revisions = count(2)
+        self._is_recovering = False
         self._logged_faults = set()
         """The history has each fault of a sidecar once between two events."""
         replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
-        replicas += 2 * self._has_long_faults
+        if self._has_long_faults:
+            replicas = rng.choice([2, replicas + 2])
         described = " ".join(f"{name}={value}" for name, value in choices.items())
         self._note("life", f"{seed} begins: replicas={replicas} {described}; DNS caches for {dns_seconds} s")
-        self._deployment = Deployment(timeline, network, rng, settings, replicas, dns_seconds, self._note, self._watch)
+        self._deployment = Deployment(
+            timeline, network, rng, settings, replicas, dns_seconds, self._note, self._watch, survival.on_exit
+        )
 
     def run(self):
         """Returns the `Violation` that ended the life; None if all checks held."""
@@ -87,9 +99,12 @@ class Life(logging.Handler):
             self._crash: 1,
             self._rename: 1,
             self._cut_off: 3,
+            self._close_one_way: 1,
+            self._set_clock: 1,
+            self._run_job: 2,
             self._slow_down: 1,
             self._lower_mtu: 2,
-            self._pause: 1,
+            self._pause: 2,
             self._pause_all: 1,
             self._heal: 3,
             self._delete_many_keys: 1,
@@ -98,12 +113,17 @@ class Life(logging.Handler):
         self._timeline.run(self._rng.choice([2, 12]))
         for event in self._rng.choices([*weights], [*weights.values()], k=EVENTS):
             self._logged_faults.clear()
+            self._application.uses_tokens = self._rng.random() < 0.7
             event()
-            if self._has_long_faults and event in (self._cut_off, self._lower_mtu, self._pause):
+            if self._has_long_faults and event in (self._cut_off, self._close_one_way, self._lower_mtu, self._pause):
                 self._be_quiet()
+                if self._rng.random() < 0.5:
+                    self._heal()
             self._timeline.run(self._rng.choice([1, 3, 10, 10, 30, 100]) * self._rng.random())
+        self._is_recovering = True
         self._heal()
         self._check_recovery()
+        self._survival.check_reads()
 
     # The history
 
@@ -111,6 +131,11 @@ class Life(logging.Handler):
         age = timedelta(seconds=self._timeline.age)
         clock = f"day {age.days} {age.seconds // 3600:02}:{age.seconds // 60 % 60:02}:{age.total_seconds() % 60:06.3f}"
         self.history.append(f"{clock}  {subject} {text}")
+
+    def _excuse(self, excuse):
+        if excuse not in self.excuses:
+            self.excuses.add(excuse)
+            self._note("life", f"needs the excuse {excuse.name}")
 
     def emit(self, record):
         sidecar = self._timeline.running
@@ -128,55 +153,28 @@ class Life(logging.Handler):
             raise Violation("error", f"{sidecar} has logged an error")
         if record.msg == "handed over":
             self._checks.on_handed_over(sidecar, record.peer)
+        elif record.msg == "comparing its map with its peers'":
+            self._checks.on_verdict(sidecar)
 
     # The applications
 
     def _watch(self, sidecar):
         self._checks.watch(sidecar)
+        self._survival.watch(sidecar)
         self._note(sidecar, f"starts as a node of {sidecar.settings.cluster_name}")
-        sidecar.new_thread("application", lambda: self._run_application(sidecar)).start()
-
-    def _run_application(self, sidecar):
-        while not sidecar.pod.is_ready:
-            sidecar.sleep(0.5)
-        if not self._checks.maps_of(sidecar) and sidecar.bootstrap.reads.is_open and not sidecar.store.draining:
-            self._checks.maps.append({self._write(sidecar, "lasting") for _ in range(FOUNDING_KEYS)})
-            self._note(sidecar, f"is ready without a map, so its clients write map {len(self._checks.maps)}")
-        else:
-            self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(self._checks.maps_of(sidecar))))}")
-        while not sidecar.pod.is_terminating:
-            keys = sorted(key for key in self._checks.values_of(sidecar) if key.startswith(b"session"))
-            if len(keys) > 3 and sidecar.bootstrap.reads.is_open:
-                self._delete(sidecar, self._rng.choice(self._sessions_to_end(sidecar, keys)))
-            self._write(sidecar, "session")
-            sidecar.sleep(self._rng.uniform(0, 2 * WRITE_SECONDS))
-
-    def _sessions_to_end(self, sidecar, keys):
-        """In a long fault, both sides would delete the same keys. So users then stay with one machine."""
-        if not self._has_long_faults:
-            return keys
-        numbers = {key: int(key.split(b"-")[1]) for key in keys}
-        machine = self._network.machines.index(sidecar.pod.machine)
-        return [key for key in keys if numbers[key] % 3 == machine] or [max(keys, key=numbers.get)]
-
-    def _write(self, sidecar, kind):
-        key = f"{kind}-{next(self._key_numbers)}".encode()
-        sidecar.store.put(key, b"v" * 40)
-        return key
-
-    def _delete(self, sidecar, key):
-        self._checks.on_delete(sidecar, key)
-        sidecar.store.delete([key])
+        sidecar.new_thread("application", partial(self._application.run, sidecar)).start()
 
     def _delete_many_keys(self):
-        def log_out(sidecar):
-            if sidecar.pod.is_ready and sidecar.bootstrap.reads.is_open:
-                self._note(sidecar, "writes and deletes 70 keys")
-                for _ in range(70):
-                    self._delete(sidecar, self._write(sidecar, "session"))
-
         for sidecar in self._deployment.sidecars[:1]:
-            self._timeline.call_later(0, partial(log_out, sidecar), sidecar)
+            self._timeline.call_later(0, partial(self._application.delete_many_keys, sidecar), sidecar)
+
+    def _run_job(self):
+        """Runs a Job beside busy pods, for longer than the two grace periods after which its syncs count."""
+        self._deployment.run_job(seconds=self._rng.choice([5, 40]), is_closed=self._rng.random() < 0.5)
+        self._application.is_busy = True
+        self._timeline.run(10)
+        self._pass_time(min(200, 2 * self._settings.tombstone_ttl), self._max_speed)
+        self._application.is_busy = False
 
     # Operations
 
@@ -207,8 +205,16 @@ class Life(logging.Handler):
 
     def _crash(self):
         for pod in self._at_most_one_pod():
-            if not pod.machine.is_paused:
-                self._deployment.crash(pod)
+            self._deployment.crash(pod)
+
+    def _maybe_kill(self, step, *sidecars):
+        """May end the pods that have just taken a step, because the map is then most at risk."""
+        for sidecar in sidecars:
+            if not self._is_recovering and self._rng.random() < DEATH_CHANCES[step]:
+                end = self._rng.choice([self._deployment.crash, self._deployment.delete])
+                self._timeline.call_later(
+                    self._rng.choice([0, 0.01, 1]) * self._rng.random(), partial(end, sidecar.pod)
+                )
 
     def _at_most_one_pod(self):
         pods = self._deployment.active_pods
@@ -219,12 +225,27 @@ class Life(logging.Handler):
     def _some_machine(self, fault):
         machine = self._rng.choice([pod.machine for pod in self._at_most_one_pod()] or self._network.machines)
         self._note(f"machine {machine.name}", fault)
+        machine.faulty_until = math.inf
         return machine
 
     def _cut_off(self):
         reaches_dns = self._rng.random() < 0.7
         machine = self._some_machine("is cut off from the others" + ("" if reaches_dns else ", and from DNS"))
         machine.is_cut_off, machine.reaches_dns, machine.silent_until = True, reaches_dns, math.inf
+
+    def _close_one_way(self):
+        machine = self._some_machine("accepts no connections from the others")
+        machine.accepts_connections, machine.silent_until = False, math.inf
+
+    def _set_clock(self):
+        lead = self._rng.choice([-7200, 7200, 2 * 86400, 2 * 86400])
+        machine = self._some_machine(f"has its clock moved by {lead} s")
+        machine.clock_lead = lead
+        self._checks.on_wrong_clock()
+        self._pass_time(min(self._rng.choice([3, 300, 300]), 2 * self._settings.tombstone_ttl), self._max_speed)
+        machine.clock_lead = 0
+        self._checks.on_wrong_clock()
+        self._note(f"machine {machine.name}", "has the right time again")
 
     def _slow_down(self):
         rate = self._rng.choice([1500, 3000])
@@ -255,7 +276,8 @@ class Life(logging.Handler):
             machine.is_paused = False
             for sidecar in self._sidecars_on(machine):
                 sidecar.resume()
-        if not machine.is_cut_off:
+        machine.faulty_until = max(machine.faulty_until, self._timeline.now)
+        if machine.accepts_connections and not machine.is_cut_off:
             machine.silent_until = min(machine.silent_until, self._timeline.now)
 
     def _sidecars_on(self, machine):
@@ -264,18 +286,25 @@ class Life(logging.Handler):
     def _heal(self):
         self._note("all machines", "are without faults")
         for machine in self._network.machines:
-            machine.is_cut_off, machine.reaches_dns = False, True
+            machine.is_cut_off, machine.accepts_connections, machine.reaches_dns = False, True, True
             machine.max_bytes = machine.bytes_per_second = math.inf
             self._thaw(machine)
+            machine.faulty_until = self._timeline.now
+        for pod in self._deployment.pods:
+            pod.closed_until = min(pod.closed_until, self._timeline.now)
 
     # Time
+
+    @property
+    def _max_speed(self):
+        return MAX_SPEED * min(1, self._settings.tombstone_ttl / 300)
 
     def _be_quiet(self):
         seconds, deployment = self._long_time(), self._deployment
         if deployment.replicas == 1 and deployment.is_settled:
             max_speed = math.inf
         else:
-            max_speed = MAX_SPEED * min(1, self._settings.tombstone_ttl / 300)
+            max_speed = self._max_speed
             if self._rng.random() < 0.98:  # a day of rounds takes seconds to simulate
                 seconds = min(seconds, 1000)
         self._note("life", f"is quiet for {seconds:.0f} s")
@@ -294,6 +323,7 @@ class Life(logging.Handler):
 
     def _check_recovery(self):
         timeline, deployment, unready_since = self._timeline, self._deployment, {}
+        timeline.run(1)  # for the deaths that are due
         deadline = timeline.now + deployment.replicas * START_SECONDS + START_SECONDS
         while not deployment.is_settled or not all(sidecar.bootstrap.is_ready for sidecar in deployment.sidecars):
             if timeline.now > deadline:

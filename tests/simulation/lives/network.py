@@ -17,11 +17,16 @@ class Machine:
     name: str
     is_paused: bool = False
     is_cut_off: bool = False
+    accepts_connections: bool = True
+    clock_lead: float = 0
+    """Seconds by which its wall clock is ahead."""
     reaches_dns: bool = True
     max_bytes: float = math.inf
     bytes_per_second: float = math.inf
     silent_until: float = -math.inf
     """When its latest pause or partition ended, on the monotonic clock; infinite while that lasts."""
+    faulty_until: float = -math.inf
+    """When its latest fault of any kind ended, likewise."""
 
 
 class Network:
@@ -37,7 +42,7 @@ class Network:
     def request(self, sender, address, size, timeout, answer):
         """Has the sidecar at `address` call `answer`, which returns (result, bytes). Blocks. Raises PeerFault."""
         pod = self.pods.get(address.host)
-        if not pod or pod.machine.is_paused or _seconds(sender.pod.machine, pod.machine, 0) == math.inf:
+        if not pod or not _can_connect(sender.pod, pod):
             sender.sleep(timeout)
             raise PeerNoResponse(f"{address} is not reachable: timed out")
         if not (receiver := pod.sidecar):
@@ -62,6 +67,13 @@ class Network:
         seconds = _seconds(sender.pod.machine, receiver.pod.machine, size)
         if seconds < math.inf:
             self._timeline.call_later(seconds, on_arrival, receiver)
+
+
+def _can_connect(caller, pod):
+    if pod.machine.is_paused or (pod.closed_until == math.inf and pod is not caller):
+        return False
+    is_open = pod.machine.accepts_connections or pod.machine is caller.machine
+    return is_open and _seconds(caller.machine, pod.machine, 0) < math.inf
 
 
 def _seconds(here, there, size):

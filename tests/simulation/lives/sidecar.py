@@ -20,7 +20,7 @@ from gossip.sync.push.pusher import push_timeout
 from gossip.sync.push.replicator import announce_leave
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import POD_HEADER, ResponseHead
-from gossip.sync.wire.messages import PeerFault
+from gossip.sync.wire.messages import PeerFault, SignatureRejected
 from tests.simulation.lives.virtual_time import Process
 from tests.support.outside import FakeNetwork, fake_context
 
@@ -34,6 +34,10 @@ class Sidecar(Process):
     def __init__(self, pod, name, settings, timeline, network, dns, rng):
         super().__init__(timeline)
         self.pod, self.name, self.settings = pod, name, settings
+        self.started_at = timeline.now
+        self.has_crashed = self.has_been_ready = False
+        self.successor = None
+        """The sidecar to which it has handed its entries over."""
         self.peer = None
         """The sidecar whose message arrived last."""
         self.peer_answered = 0.0
@@ -41,7 +45,7 @@ class Sidecar(Process):
         self.listed_pods = []
         """The pods in its latest answer from DNS."""
         self._network = network
-        clock = HybridClock(timeline.wall_micros, lambda: round(timeline.now * MICROS))
+        clock = HybridClock(self._wall_micros, lambda: round(timeline.age * MICROS))
         rng = random.Random(rng.getrandbits(64))
         context = fake_context(rng.getrandbits(64), clock, timeline.monotonic, rng, settings, threads=self)
         discoveries = [_Discovery(self, dns)]
@@ -62,6 +66,9 @@ class Sidecar(Process):
 
     def __str__(self):
         return self.name
+
+    def _wall_micros(self):
+        return self.timeline.wall_micros() + round(self.pod.machine.clock_lead * MICROS)
 
     def start(self):
         self.timeline.call_later(0, self.node.start, self)
@@ -84,6 +91,8 @@ class Sidecar(Process):
 
     def post(self, address, message, timeout):
         def answer(receiver):
+            if abs(self.pod.machine.clock_lead - receiver.pod.machine.clock_lead) > self.settings.max_clock_skew:
+                return SignatureRejected("the clocks of the two nodes differ"), 0
             try:
                 response = receiver.node.ports.peer_services.responder.answer(message, self.settings.my_pod_ip)
             except PeerFault as fault:

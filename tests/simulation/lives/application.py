@@ -1,0 +1,107 @@
+"""The clients in each pod. They use four kinds of keys:
+
+- `lasting` keys found a map, and never change.
+- A `token` is written once, and deleted once. Some have a TTL that outlasts the life.
+- A `session` has a TTL, from its write or from a second command. Clients renew the oldest, and the others expire.
+- A `setting` is overwritten.
+"""
+
+from functools import partial
+from itertools import count
+
+from gossip.clock import MICROS
+from gossip.store.entries.attributes import encode_attributes
+
+FOUNDING_KEYS = 30
+RENEWED_SESSIONS = 2
+STEP_SECONDS = 3
+"""Mean time between two requests of a pod's users."""
+YEAR_SECONDS = 365 * 86400
+
+
+class Application:
+    """Writes to the sidecars' stores, and tells the checks."""
+
+    def __init__(self, rng, checks, survival, machines, note, session_seconds, has_sticky_users):
+        """In a long fault, both sides would delete the same keys, unless users stay with one machine."""
+        self.uses_tokens = True
+        self.is_busy = False
+        """Whether each pod writes between any two syncs."""
+        self._rng, self._checks, self._survival, self._machines, self._note = rng, checks, survival, machines, note
+        self._session_seconds, self._has_sticky_users = session_seconds, has_sticky_users
+        self._sets_ttl_later = rng.random() < 0.3
+        self._numbers = count(1)
+        self._sessions = []
+        self._overwritten_at = 0
+
+    def run(self, sidecar):
+        while not sidecar.pod.is_ready:
+            sidecar.sleep(0.5)
+        checks = self._checks
+        if not checks.maps_of(sidecar) and sidecar.bootstrap.reads.is_open and not sidecar.store.draining:
+            checks.maps.append({self._create(sidecar, "lasting") for _ in range(FOUNDING_KEYS)})
+            self._note(sidecar, f"is ready without a map, so its clients write map {len(checks.maps)}")
+        else:
+            self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(checks.maps_of(sidecar))))}")
+        sidecar.new_thread("settings", partial(self._overwrite_settings, sidecar)).start()
+        while not sidecar.pod.is_terminating:
+            if self.uses_tokens:
+                self._replace_token(sidecar)
+            if sidecar.bootstrap.reads.is_open:
+                self._use_sessions(sidecar)
+            sidecar.sleep(self._rng.uniform(0, 2 * STEP_SECONDS))
+
+    def delete_many_keys(self, sidecar):
+        if sidecar.pod.is_ready and sidecar.bootstrap.reads.is_open:
+            self._note(sidecar, "writes and deletes 70 keys")
+            for _ in range(70):
+                self._delete(sidecar, self._create(sidecar, "token"))
+
+    def _overwrite_settings(self, sidecar):
+        while not sidecar.pod.is_terminating:
+            key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
+            # Of two writes at the same instant, either may win.
+            if (self.is_busy or self._rng.random() < 0.02) and now > self._overwritten_at + 0.001:
+                self._overwritten_at = now
+                self._put(sidecar, key)
+            sidecar.sleep(self._rng.uniform(0.4, 0.6))
+
+    def _replace_token(self, sidecar):
+        keys = sorted(key for key in self._checks.values_of(sidecar) if key.startswith(b"token"))
+        if len(keys) > 3 and sidecar.bootstrap.reads.is_open:
+            if self._has_sticky_users:
+                numbers = {key: int(key.split(b"-")[1]) for key in keys}
+                machine = self._machines.index(sidecar.pod.machine)
+                keys = [key for key in keys if numbers[key] % 3 == machine] or [max(keys, key=numbers.get)]
+            self._delete(sidecar, self._rng.choice(keys))
+        self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS]))
+
+    def _use_sessions(self, sidecar):
+        live = [key for key in self._sessions if sidecar.store.get(key)]
+        for key in live[:RENEWED_SESSIONS]:
+            self._renew(sidecar, key)
+        if len(live) < 2 * RENEWED_SESSIONS:
+            key = self._create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
+            self._sessions.append(key)
+            self._renew(sidecar, key)
+
+    def _renew(self, sidecar, key):
+        expiry = _expiry(sidecar, self._session_seconds)
+        self._survival.write(sidecar, key, partial(sidecar.store.set_expiry, key, expiry))
+
+    def _create(self, sidecar, kind, ttl=0):
+        key = f"{kind}-{next(self._numbers)}".encode()
+        self._put(sidecar, key, encode_attributes(_expiry(sidecar, ttl)) if ttl else b"")
+        return key
+
+    def _put(self, sidecar, key, attributes=b""):
+        self._survival.write(sidecar, key, partial(sidecar.store.write, key, self._rng.randbytes(40), attributes))
+
+    def _delete(self, sidecar, key):
+        self._checks.on_delete(sidecar, key)
+        self._survival.on_delete(key)
+        sidecar.store.delete([key])
+
+
+def _expiry(sidecar, seconds):
+    return sidecar.store.clock.wall() + round(seconds * MICROS)

@@ -1,0 +1,35 @@
+"""The causes for which a check may fail. The manual names each: a value is the page, and the words that do so."""
+
+from enum import Enum
+
+GUARANTEES, KEEP_THE_MAP = "docs/reference/guarantees.md", "docs/operate/keep-the-map.md"
+
+
+class Excuse(Enum):
+    # For a lost write
+    CRASH_OF_LAST_HOLDER = GUARANTEES, "**A write survives its pod's death** only if another pod has it already."
+    STOP_WITHOUT_WAIT = KEEP_THE_MAP, "without `WAIT_FOR_SUCCESSOR=on`: deleting all pods at once"
+    STOP_DURING_COPY = KEEP_THE_MAP, "It doesn't wait if it is itself still copying a running peer's map."
+    NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that it hasn't copied by then are lost."
+    EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
+    WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
+    STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
+    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "If several pods share the wrong clock"
+    SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"
+
+    # For a deleted key that returns, or a needless verdict
+    WRONG_CLOCK = GUARANTEES, "A wrong clock counts as a long partition"
+    RETURN_TO_SINGLE_POD = GUARANTEES, "The keys that it deleted itself"
+    RETURN_FROM_WRITER = GUARANTEES, "wrote or renewed since its last sync"
+    RETURN_FROM_OTHER_MAP = GUARANTEES, "has started without the map"
+    RETURN_FROM_GROUP = GUARANTEES, "two or more pods"
+
+    # For a strict pod that starts without the map
+    START_BEHIND_SILENCE = KEEP_THE_MAP, "If no peer gives a sign of life for 40 s, the pod starts with an empty map"
+    START_BEHIND_OLD_DNS = KEEP_THE_MAP, "If all pods with the map are newer than a cached answer"
+
+
+def report(lives_by_excuse):
+    """Returns a table of the number of lives that have used each excuse."""
+    rows = (f"{lives_by_excuse[each]:5}  {each.name.lower().replace('_', ' ')}" for each in Excuse)
+    return "\n".join(["lives  excuse", *rows])

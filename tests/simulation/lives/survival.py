@@ -1,0 +1,140 @@
+"""The clients' check: an acked write stays until a client replaces or deletes it, or until its TTL ends.
+
+A renewal counts as a write. A write is judged when its last copy goes, because its TTL may end before the life does.
+"""
+
+import math
+from dataclasses import dataclass, field
+
+from gossip.clock import MICROS
+from tests.simulation.lives.checks import Violation
+from tests.simulation.lives.excuses import Excuse
+
+HANDOVER_SECONDS = 10
+"""A successor that has been reachable for so long must have got the map."""
+
+
+@dataclass
+class _Write:
+    """The latest acked write of a key."""
+
+    value: bytes
+    expiry: float
+    has_wrong_time: bool
+    holders: set
+    former_holders: set = field(default_factory=set)
+    expired_at: set = field(default_factory=set)
+    """The sidecars at which a clock that was ahead has expired it."""
+    removals: dict = field(default_factory=dict)
+    """For each running sidecar that has removed the write without an excuse: for which peer."""
+
+    def is_in(self, entry):
+        return entry is not None and entry.value == self.value and (entry.expires_at or math.inf) >= self.expiry
+
+
+class Survival:
+    """Follows the copies of each acked write, and raises `Violation`."""
+
+    def __init__(self, timeline, excuse):
+        """`excuse` gets each `Excuse` that is used."""
+        self._timeline, self._excuse = timeline, excuse
+        self._sidecars = []
+        self._writes = {}
+        self._wrongly_timed = set()
+        """The keys that a pod has written with a timestamp from a wrong clock."""
+
+    def watch(self, sidecar):
+        self._sidecars.append(sidecar)
+        sidecar.store.on_change(lambda key, old, new: self._on_change(sidecar, key, new))
+
+    def write(self, sidecar, key, act):
+        """Calls `act`, which writes or renews a key, and records the result."""
+        self._writes.pop(key, None)
+        act()
+        entry, has_right_clock = sidecar.store.get(key), not sidecar.pod.machine.clock_lead
+        is_ahead = entry.stamp > self._timeline.wall_micros() + MICROS
+        if is_ahead or not has_right_clock:
+            self._wrongly_timed.add(key)
+        if has_right_clock or not entry.expires_at:  # or its TTL means nothing
+            self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
+
+    def on_delete(self, key):
+        self._writes.pop(key, None)
+
+    def _live_writes(self):
+        return [(key, write) for key, write in self._writes.items() if self._timeline.wall_micros() < write.expiry]
+
+    def _on_change(self, sidecar, key, entry):
+        write = self._writes.get(key)
+        if not write or write.expiry <= self._timeline.wall_micros():
+            return
+        if write.is_in(entry):
+            write.holders.add(sidecar)
+            write.removals.pop(sidecar, None)
+        elif sidecar in write.holders:
+            excuse = self._excuse_for_removal(sidecar, key, write, entry)
+            if excuse is Excuse.EXPIRY_BY_OWN_CLOCK:
+                write.expired_at.add(sidecar)
+            elif not excuse:
+                write.removals[sidecar] = sidecar.peer
+            self._lose_copy(sidecar, key, write, excuse)
+
+    def _excuse_for_removal(self, sidecar, key, write, entry):
+        if write.expiry <= sidecar.store.clock.wall():
+            return Excuse.EXPIRY_BY_OWN_CLOCK
+        if entry:
+            is_replaced = entry.value not in (None, write.value)
+            return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
+        if len(write.expired_at) > 1 and sidecar.peer in write.expired_at:
+            return Excuse.GROUP_WITH_WRONG_CLOCK
+        side = write.holders | write.former_holders
+        return Excuse.SIDE_THAT_SHRANK if len(side) > 1 and sidecar.peer not in side else None
+
+    def on_exit(self, sidecar):
+        self._sidecars.remove(sidecar)
+        for key, write in self._live_writes():
+            write.removals.pop(sidecar, None)
+            if sidecar in write.holders:
+                self._lose_copy(sidecar, key, write, self._excuse_for_exit(sidecar, write))
+
+    def _excuse_for_exit(self, sidecar, write):
+        now, settings = self._timeline.now, sidecar.settings
+        if sidecar.has_crashed or (sidecar.successor in write.former_holders and sidecar.successor.has_crashed):
+            return Excuse.CRASH_OF_LAST_HOLDER
+        if write.has_wrong_time:
+            return Excuse.STOP_BEFORE_CLOCK_REPAIR
+        if any(self._could_take_over(other, sidecar, now - HANDOVER_SECONDS) for other in self._sidecars):
+            return None
+        if now - sidecar.pod.deleted_at >= 0.9 * settings.stop_seconds:
+            return Excuse.NO_SUCCESSOR_IN_TIME
+        if not settings.wait_for_successor:
+            return Excuse.STOP_WITHOUT_WAIT
+        return None if sidecar.has_been_ready else Excuse.STOP_DURING_COPY
+
+    def _could_take_over(self, successor, sidecar, since):
+        faulty_until = max(max(pod.machine.faulty_until, pod.closed_until) for pod in (successor.pod, sidecar.pod))
+        return (
+            successor.settings.cluster_name == sidecar.settings.cluster_name
+            and not successor.pod.is_terminating
+            and successor.pod in sidecar.listed_pods
+            and max(successor.started_at, faulty_until) < since
+        )
+
+    def _lose_copy(self, sidecar, key, write, excuse):
+        write.holders.remove(sidecar)
+        write.former_holders.add(sidecar)
+        if write.holders:
+            return
+        for remover, peer in write.removals.items():
+            raise Violation("lost write", f"{key.decode()} is gone, because {remover} has removed it for {peer}")
+        if not excuse:
+            raise Violation("lost write", f"{key.decode()} is gone, because {sidecar} has not handed it over")
+        self._excuse(excuse)
+        del self._writes[key]
+
+    def check_reads(self):
+        """Reads each key in each pod. Call this when the pods have one map."""
+        for key, write in self._live_writes():
+            for sidecar in self._sidecars:
+                if not write.is_in(sidecar.store.get(key)):
+                    raise Violation("lost write", f"{sidecar} lacks {key.decode()} at the end")
