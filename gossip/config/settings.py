@@ -37,6 +37,8 @@ WITHOUT_KEYS = "without-keys"
 
 SCRIPTS_NEED_LUPA = "scripts need the package lupa; install it where the node runs: pip install lupa"
 
+MAX_STOP_SECONDS = 3600
+
 _MIB, _GIB = 2**20, 2**30
 
 # Helpers that clean up and split the text of a setting's value.
@@ -385,7 +387,7 @@ class Settings:
     idle_seconds: float = _setting("75", _duration_type(0.1, 86400), "Idle timeout of used HTTP client connections")
     request_seconds: float = _setting("10", _duration_type(0.1, 3600),
         "Timeout for each step of a client's request: sending headers, sending the body, reading the response")
-    stop_seconds: float = _setting("25", _duration_type(1, 3600),
+    stop_seconds: float = _setting("25", _duration_type(1, MAX_STOP_SECONDS),
         "Timeout of the graceful shutdown, in which the node hands its entries over to a peer")
     wait_for_successor: bool = _setting("off", _ON_OR_OFF,
         "Whether the last node that stops waits up to STOP_SECONDS for a new node to take the map over")

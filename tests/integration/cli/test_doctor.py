@@ -494,3 +494,23 @@ def test_sample_of_many_peers_is_checked() -> None:
     report = doctor(f"--peers={','.join(f'127.0.0.{host}:{port}' for host in range(1, 211))}")
     assert report.about("peers") == ["ok peers: checking 200 of 210, chosen at random"]
     assert report.lines[-1] == "200 things are wrong; 1 warning; no node runs here"
+
+
+def test_only_node_gets_a_warning_if_a_successor_could_not_copy_its_map_in_time() -> None:
+    ports = free_ports(2)
+    flags = "--wait-for-successor=on", "--stop-seconds=1", "--redis-port=0"
+    with RunningNode(*flags, peer_port=ports[0]) as node:
+        with connected(node.redis_port) as client:
+            for batch in range(40):
+                client.ask("MSET", *(part for number in range(500) for part in (f"{batch}/{number}", "v")))
+        wait_until(lambda: "successor" in node.stats()["warnings"])
+        report = doctor(*flags_of(node))
+        assert report.about("successor") == [
+            "warning successor: only this node has the map, and a successor may need 2 s to copy it, but STOP_SECONDS "
+            "is 1, so a drain can lose keys: run a second pod, or set STOP_SECONDS=29 and "
+            "terminationGracePeriodSeconds: 34"
+        ]
+        assert report.status == 0
+        with RunningNode(peers_flag(ports), peer_port=ports[1]):
+            wait_until(lambda: "successor" not in node.stats()["warnings"])
+            assert doctor(*flags_of(node)).about("successor") == []

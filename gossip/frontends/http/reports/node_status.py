@@ -8,6 +8,7 @@ from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
 from gossip.frontends.http.seed_drift import SeedDrift
 from gossip.keyspace.layer import KeyspaceLayer
@@ -41,6 +42,7 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
         self.seed_drift = SeedDrift(self.storage.store, self.context.settings, self.storage.seeds, self._pod_of)
+        self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
         self.history = ProblemHistory(self.context)
 
     def tick(self) -> None:
@@ -48,6 +50,7 @@ class NodeStatus:
         self.history.sample()
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
+        self._copy_time.check(self.sync.bootstrap.is_ready)
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
             self.seed_drift.check()
@@ -61,6 +64,7 @@ class NodeStatus:
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
+            NodeWarning("successor", self._copy_time.warning),
             NodeWarning("seeds", self.seed_drift.warning),
             *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
             *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),
