@@ -4,8 +4,19 @@
 {{- $values := .Values.gossipcar -}}
 {{- /* Only the importer uses this node's client port, so it needs neither a token nor the right to open port 80. */ -}}
 {{- $port := "46749" -}}
-{{- $env := dict "WAIT_FOR_SUCCESSOR" "off" "CLIENT_HOST" "127.0.0.1" "CLIENT_PORT" $port "CLIENT_TOKEN_FILE" "" -}}
+{{- $env := dict "CLIENT_HOST" "127.0.0.1" "CLIENT_PORT" $port "CLIENT_TOKEN_FILE" "" -}}
 {{- $pod := $values.seedHookPodSpec | default dict -}}
+{{- /*
+This pod may be the last one with the map, so its grace period allows for a raised STOP_SECONDS. At zero replicas, no
+successor comes, and the grace period must end the wait well before Helm's timeout of 300 s. The Job succeeds
+even if the kubelet kills its sidecar.
+*/ -}}
+{{- if include "gossipcar.waitsForSuccessor" . -}}
+  {{- $grace := $pod.terminationGracePeriodSeconds -}}
+  {{- if or (kindIs "invalid" $grace) (gt (int $grace) 120) -}}
+    {{- $pod = set (deepCopy $pod) "terminationGracePeriodSeconds" 120 -}}
+  {{- end -}}
+{{- end -}}
 {{- $volumes := concat (include "gossipcar.volumes" . | fromYamlArray) ($pod.volumes | default list) -}}
 {{- $names := list -}}
 {{- range $volumes }}{{ $names = append $names .name }}{{ end -}}

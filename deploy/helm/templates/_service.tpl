@@ -37,8 +37,7 @@ metadata:
 spec:
   maxUnavailable: 1
   {{- /* This policy lets a drain evict all crashing pods at once, which keeps the map only with WAIT_FOR_SUCCESSOR. */}}
-  {{- $waits := (.Values.gossipcar.env | default dict).WAIT_FOR_SUCCESSOR | toString | lower }}
-  {{- if has $waits (list "on" "true" "yes" "enabled" "1") }}
+  {{- if include "gossipcar.waitsForSuccessor" . }}
   unhealthyPodEvictionPolicy: AlwaysAllow
   {{- end }}
   selector:

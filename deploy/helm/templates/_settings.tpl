@@ -21,6 +21,12 @@
 {{- toJson $settings -}}
 {{- end }}
 
+{{/* Not empty if WAIT_FOR_SUCCESSOR is on. */}}
+{{- define "gossipcar.waitsForSuccessor" -}}
+{{- $waits := (.Values.gossipcar.env | default dict).WAIT_FOR_SUCCESSOR | toString | lower -}}
+{{- if has $waits (list "on" "true" "yes" "enabled" "1") }}yes{{ end -}}
+{{- end }}
+
 {{/* A list of prefixes, or one string, as the value of CACHE_PREFIXES. */}}
 {{- define "gossipcar.joinPrefixes" -}}
 {{- $prefixes := list -}}

@@ -212,7 +212,7 @@ gossipcar:
     )
     environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
     names = "CLIENT_TOKEN_FILE", "WAIT_FOR_SUCCESSOR", "BOOTSTRAP_POLICY", "CLIENT_HOST"
-    assert [environ[name] for name in names] == ["", "off", "strict", "127.0.0.1"]
+    assert [environ[name] for name in names] == ["", "on", "strict", "127.0.0.1"]
     url = f"http://127.0.0.1:{environ['CLIENT_PORT']}"
     assert pod["containers"][0]["args"] == ["import", environ["SEED_FILE"], "--url", url]
     assert [volume["name"] for volume in pod["volumes"]] == ["gossipcar-peers", "gossipcar-seed", "token"]
@@ -220,6 +220,26 @@ gossipcar:
     assert not any(parse(helm("template", chart, "--set=gossipcar.seedFile=")))
     with pytest.raises(AssertionError, match='volumeMounts has "token": add that volume to'):
         helm("template", chart, "--set=gossipcar.seedHookPodSpec.volumes=null")
+
+
+@pytest.mark.parametrize(
+    ("env", "pod_spec", "expected"),
+    [
+        ("", "", (None, None)),
+        ("WAIT_FOR_SUCCESSOR: 'off'", "terminationGracePeriodSeconds: 600", ("off", 600)),
+        ("WAIT_FOR_SUCCESSOR: true", "", ("true", 120)),
+        ("WAIT_FOR_SUCCESSOR: 'on', STOP_SECONDS: 1h", "terminationGracePeriodSeconds: 3605", ("on", 120)),
+        ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 10", ("on", 10)),
+        ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 0", ("on", 0)),
+    ],
+)
+def test_seed_hook_waits_for_a_successor_like_the_install_but_within_helms_timeout(env, pod_spec, expected, tmp_path):
+    (tmp_path / "flags.json").write_text(HELM_FLAGS)
+    values = f"gossipcar: {{seedFile: flags.json, env: {{{env}}}, seedHookPodSpec: {{{pod_spec}}}}}"
+    (job,) = parse(helm("template", write_chart(tmp_path, HELM_HOOK, values)))
+    pod = job["spec"]["template"]["spec"]
+    environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
+    assert (environ.get("WAIT_FOR_SUCCESSOR"), pod.get("terminationGracePeriodSeconds")) == expected
 
 
 def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):

@@ -10,6 +10,9 @@ from tests.packaging.manifests.manifest import helm
 from tests.system.kubernetes.application import PROGRAM, Application
 from tests.system.kubernetes.images import PUBLISHED
 
+IDLE = json.dumps(["python", "-c", "import signal as s, sys; s.signal(s.SIGTERM, lambda *_: sys.exit()); s.pause()"])
+"""The command of a container that does nothing until SIGTERM."""
+
 _APP = {"image": PUBLISHED, "command": ["python", "-c", PROGRAM], "env": [{"name": "WAIT", "value": "redis"}]}
 
 _REDIS_CLIENT = """

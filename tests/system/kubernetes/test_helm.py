@@ -1,6 +1,5 @@
 """The life of a Helm release by the manual's commands. The flags follow the file, and the sessions stay."""
 
-import json
 import shutil
 import subprocess
 
@@ -22,13 +21,12 @@ from tests.packaging.manifests.documented import (
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED, TAGS
-from tests.system.kubernetes.installs import Install
+from tests.system.kubernetes.installs import IDLE, Install
 
 pytestmark = pytest.mark.release
 
 UPGRADE, ROLL_BACK = commands(HELM_PAGE, "helm rollback")
 BLUE_GREEN = commands(text_of("operate/keep-the-map"), "helm uninstall")
-IDLE = json.dumps(["python", "-c", "import signal as s, sys; s.signal(s.SIGTERM, lambda *_: sys.exit()); s.pause()"])
 SESSIONS = range(300)
 
 
