@@ -6,16 +6,10 @@
 {{- $port := "46749" -}}
 {{- $env := dict "CLIENT_HOST" "127.0.0.1" "CLIENT_PORT" $port "CLIENT_TOKEN_FILE" "" -}}
 {{- $pod := $values.seedHookPodSpec | default dict -}}
-{{- /*
-This pod may be the last one with the map, so its grace period allows for a raised STOP_SECONDS. At zero replicas, no
-successor comes, and the grace period must end the wait well before Helm's timeout of 300 s. The Job succeeds
-even if the kubelet kills its sidecar.
-*/ -}}
-{{- if include "gossipcar.waitsForSuccessor" . -}}
-  {{- $grace := $pod.terminationGracePeriodSeconds -}}
-  {{- if or (kindIs "invalid" $grace) (gt (int $grace) 120) -}}
-    {{- $pod = set (deepCopy $pod) "terminationGracePeriodSeconds" 120 -}}
-  {{- end -}}
+{{- $waits := include "gossipcar.waitsForSuccessor" . -}}
+{{- /* This pod may be the last one with the map, so its grace period allows for a raised STOP_SECONDS. */ -}}
+{{- if and $waits (not (hasKey $pod "terminationGracePeriodSeconds")) -}}
+  {{- $pod = set (deepCopy $pod) "terminationGracePeriodSeconds" 120 -}}
 {{- end -}}
 {{- $volumes := concat (include "gossipcar.volumes" . | fromYamlArray) ($pod.volumes | default list) -}}
 {{- $names := list -}}
@@ -51,6 +45,16 @@ spec:
       restartPolicy: OnFailure
       initContainers:
         {{- include "gossipcar.container" (dict "root" . "env" $env) | nindent 8 }}
+          {{- /*
+          At zero replicas, no peer has sent entries, so there is no map to keep. A first signal here makes the
+          kubelet's the second, which ends the wait. The node must be process 1 for that.
+          */}}
+          {{- if and $waits (not (or $pod.shareProcessNamespace $pod.hostPID)) }}
+          lifecycle:
+            preStop:
+              exec:
+                command: [sh, -c, "if python gossipcar.py stats | grep -qx nEntriesIn=0; then kill 1; fi"]
+          {{- end }}
       containers:
         - name: import
           image: {{ include "gossipcar.image" . | quote }}

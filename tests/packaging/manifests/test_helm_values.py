@@ -228,12 +228,12 @@ gossipcar:
         ("", "", (None, None)),
         ("WAIT_FOR_SUCCESSOR: 'off'", "terminationGracePeriodSeconds: 600", ("off", 600)),
         ("WAIT_FOR_SUCCESSOR: true", "", ("true", 120)),
-        ("WAIT_FOR_SUCCESSOR: 'on', STOP_SECONDS: 1h", "terminationGracePeriodSeconds: 3605", ("on", 120)),
+        ("WAIT_FOR_SUCCESSOR: 'on', STOP_SECONDS: 1h", "terminationGracePeriodSeconds: 3605", ("on", 3605)),
         ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 10", ("on", 10)),
         ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 0", ("on", 0)),
     ],
 )
-def test_seed_hook_waits_for_a_successor_like_the_install_but_within_helms_timeout(env, pod_spec, expected, tmp_path):
+def test_seed_hook_waits_for_a_successor_like_the_install(env, pod_spec, expected, tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
     values = f"gossipcar: {{seedFile: flags.json, env: {{{env}}}, seedHookPodSpec: {{{pod_spec}}}}}"
     (job,) = parse(helm("template", write_chart(tmp_path, HELM_HOOK, values)))

@@ -68,10 +68,10 @@ def test_map_stays_if_the_only_pod_is_deleted_during_the_hook(tmp_path):
         assert shop.redis("GET flags/limit") == ["30"]
 
 
-@pytest.mark.parametrize(("replicas", "timeout"), [(1, "100s"), (0, "200s")])
-def test_upgrade_succeeds_with_the_longest_stop_seconds(replicas, timeout, tmp_path):
-    # Beside a pod, the timeout is too short for a wait. Without one, the kubelet ends the wait by killing the sidecar.
+@pytest.mark.parametrize("replicas", [1, 0])
+def test_hook_does_not_wait_beside_a_pod_or_at_zero_replicas(replicas, tmp_path):
+    """A wait would last for the hook's grace period, which is longer than the timeout."""
     with Application("seed-hook") as application:
         install(application, tmp_path, replicas, HELM_HOOK)
-        command = f"helm upgrade live . --wait --timeout={timeout} --set=gossipcar.env.STOP_SECONDS=3600"
+        command = "helm upgrade live . --wait --timeout=100s --set=gossipcar.env.STOP_SECONDS=3600"
         assert "STATUS: deployed" in application.shell(command, tmp_path)
