@@ -20,7 +20,7 @@ Invariants:
 - Removal needs proof: a stale node *doubts* its old values (`doubt.py`), and removes one only if a current peer shows
   that it lacks the key. To such a peer, it sends the history of a new node, which no release takes for stale.
 - The map survives the peer: all other peers get the doubted values, with this node's true history. The doubt ends with
-  a complete sync with a current peer, or with any peer once the bootstrap has stopped waiting.
+  a complete sync with a current peer, or with any peer once no current one has been heard for a grace period.
 - Only the same map counts: a node that has a map is stale only compared with a peer that has the same
   `History.founded`, which spreads by complete syncs alone. So a node that has never had a map removes nothing from it.
 - Gaps end slowly: a sync can't show that a gap hid no deletes, because both nodes may have been cut off. So nodes that
@@ -62,6 +62,8 @@ class _Verdict:
     last_sync: UnixMicros
     gc_watermark: UnixMicros
     """This node's GC watermark before it adopted the peer's, which would undo the verdict."""
+    heard_at: UnixMicros
+    """When the latest message of a current peer arrived."""
     logged_keys: int | None = None
 
     @property
@@ -204,6 +206,7 @@ class StalenessGuard:
             if self._verdict:
                 if doubt := self.doubt_towards(peer):
                     doubt.extend(self._rules.remembers_since(self._sides(peer)[1]))
+                    self._verdict.heard_at = self._wall()
             # After a pause, the peer may only be ahead with its sweep. The fingerprint sweeps here, so ask again.
             elif self._is_stale(peer) and self._store.fingerprint() != peer.fingerprint and self._is_stale(peer):
                 self._begin_doubt(peer)
@@ -228,7 +231,7 @@ class StalenessGuard:
             own, theirs = (side.history for side in self._sides(peer))
             if self.doubt_towards(peer):
                 own = self.new_history()
-            elif self._verdict and self._bootstrap.phase is Phase.COPYING:
+            elif self._verdict and self._wall() < self._verdict.heard_at + self._rules.grace_micros:
                 return
             if not (own.founded or theirs.founded):
                 return
@@ -273,7 +276,8 @@ class StalenessGuard:
         doubt = Doubt(self._store, until, self._own_until, spares_ttls=compat.had_clock_ahead(peer))
         # The syncs of a grace period must not come to count while the doubt lasts.
         self._history = History(self.history.founded, last_sync)
-        self._verdict = self._latest_verdict = _Verdict(doubt, peer, self._wall(), last_sync, self.gc_watermark)
+        now = self._wall()
+        self._verdict = self._latest_verdict = _Verdict(doubt, peer, now, last_sync, self.gc_watermark, heard_at=now)
         self.epoch += 1
         self._bootstrap.restart()
         log.info("comparing its map with its peers'", extra={"because": self._verdict.cause})

@@ -5,6 +5,7 @@ A renewal counts as a write. A write is judged when its last copy goes, because 
 
 import math
 from dataclasses import dataclass, field
+from functools import partial
 
 from gossip.clock import MICROS
 from tests.simulation.lives.checks import Violation
@@ -45,7 +46,7 @@ class Survival:
 
     def watch(self, sidecar):
         self._sidecars.append(sidecar)
-        sidecar.store.on_change(lambda key, old, new: self._on_change(sidecar, key, new))
+        sidecar.store.on_change(partial(self._on_change, sidecar))
 
     def write(self, sidecar, key, act):
         """Calls `act`, which writes or renews a key, and records the result."""
@@ -64,7 +65,7 @@ class Survival:
     def _live_writes(self):
         return [(key, write) for key, write in self._writes.items() if self._timeline.wall_micros() < write.expiry]
 
-    def _on_change(self, sidecar, key, entry):
+    def _on_change(self, sidecar, key, old, entry):
         write = self._writes.get(key)
         if not write or write.expiry <= self._timeline.wall_micros():
             return
@@ -72,18 +73,18 @@ class Survival:
             write.holders.add(sidecar)
             write.removals.pop(sidecar, None)
         elif sidecar in write.holders:
-            excuse = self._excuse_for_removal(sidecar, key, write, entry)
+            excuse = self._excuse_for_removal(sidecar, key, write, old, entry)
             if excuse is Excuse.EXPIRY_BY_OWN_CLOCK:
                 write.expired_at.add(sidecar)
             elif not excuse:
                 write.removals[sidecar] = sidecar.peer
             self._lose_copy(sidecar, key, write, excuse)
 
-    def _excuse_for_removal(self, sidecar, key, write, entry):
+    def _excuse_for_removal(self, sidecar, key, write, old, entry):
         if write.expiry <= sidecar.store.clock.wall():
             return Excuse.EXPIRY_BY_OWN_CLOCK
         if entry:
-            is_replaced = entry.value not in (None, write.value)
+            is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
             return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
         if len(write.expired_at) > 1 and sidecar.peer in write.expired_at:
             return Excuse.GROUP_WITH_WRONG_CLOCK
