@@ -31,7 +31,8 @@ from gossip.sync.bootstrap.verdicts import (
     is_sign_of_map,
     is_worth_asking,
 )
-from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
+from gossip.sync.peers.discovery import AnyDiscovery, Blindness, search_seconds
+from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Denied, NodeMeta, OtherCluster, PeerFault, State, SyncResult
@@ -92,8 +93,8 @@ class Copy:
 
     def wait(self) -> Wait:
         """Returns how long the node goes on copying without progress, and why."""
-        if reason := self.blind_reason():
-            return Wait(math.inf, f"{reason} {STRICT}")
+        if blindness := self.blindness():
+            return Wait(math.inf, f"{blindness.reason} {STRICT}", DNS_LAG_SECONDS if blindness.may_be_dns_lag else 0)
         situation = Situation(
             is_strict=self._strict,
             has_met_peer=self._has_met_peer,
@@ -106,9 +107,9 @@ class Copy:
         # found a peer.
         return decide([self._finding(address) for address in sorted(self._peers.known())], situation)
 
-    def blind_reason(self) -> str | None:
+    def blindness(self) -> Blindness | None:
         """Returns why discovery can't tell whether peers exist; None if it can, or the policy is not strict."""
-        reasons = (source.blind_reason(self._any_node_answers()) for source in self._discoveries if self._strict)
+        reasons = (source.blindness(self._any_node_answers()) for source in self._discoveries if self._strict)
         return next(filter(None, reasons), None)
 
     @property
@@ -135,7 +136,7 @@ class Copy:
 
     def has_asked_all(self) -> bool:
         """Returns whether this node has tried to sync with each address at which a node may run."""
-        return not self.blind_reason() and all(address in self._asked_at for address in self._running())
+        return not self.blindness() and all(address in self._asked_at for address in self._running())
 
     def sees_map(self) -> bool:
         """Returns whether a peer that may still run has lately given a sign of a map that this node lacks."""

@@ -21,17 +21,14 @@ from gossip.sync.bootstrap.copying import Copy, shortfall_of
 from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
-from gossip.sync.bootstrap.verdicts import STRICT
-from gossip.sync.peers.discovery import NO_ADDRESSES, AnyDiscovery
+from gossip.sync.bootstrap.verdicts import STALLED_SECONDS
+from gossip.sync.peers.discovery import AnyDiscovery
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
 from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, SyncResult
 from gossip.threads import Threads
-
-STALLED_SECONDS = 300.0
-"""A bootstrap that takes this long is a problem even if it makes progress, as in the alert GossipcarWaitingForMap."""
 
 REPORT_SECONDS = 2.0
 """If the bootstrap takes longer than this, the node logs why it is not ready."""
@@ -53,6 +50,8 @@ class Bootstrap:
     phase: Phase
     not_ready_reason: str | None
     """The sentence in the log and in a 503 that says why the node is not ready; None once it is READY."""
+    _stalled_after: float
+    """Seconds since the bootstrap began from which `not_ready_reason` is a problem."""
     _logged_reason: str | None
     """The last `not_ready_reason` that was logged."""
     _gave_up_because: str | None
@@ -116,11 +115,7 @@ class Bootstrap:
     def is_stalled(self) -> bool:
         """Returns whether the node is not ready, and that is a problem: it waits without a limit, or for too long."""
         with self._lock:
-            reason, seconds = self.not_ready_reason, self._now() - self._began
-            if reason is None or (NO_ADDRESSES in reason and seconds < DNS_LAG_SECONDS):
-                return False
-            is_unlimited = reason.endswith(STRICT) and (self.phase is Phase.COPYING or self.is_map_elsewhere())
-            return is_unlimited or seconds >= STALLED_SECONDS
+            return not self.is_ready and self._now() - self._began >= self._stalled_after
 
     def is_searching(self) -> bool:
         """Returns whether discovery's answers may predate this node, and so lack the nodes that started with it.
@@ -149,9 +144,6 @@ class Bootstrap:
         """Returns the peers that this node must still join; none unless the phase is JOINING."""
         with self._lock:
             return self._join.unjoined_peers() if self.phase is Phase.JOINING else []
-
-    def _rename_reason(self) -> str | None:
-        return self._renames.wait_reason() if self._renames else None
 
     def _is_source(self, peer: NodeMeta, is_strict: bool) -> bool:
         """Returns whether a sync with `peer` may end the copy: not if it is incomplete, and a better map may exist."""
@@ -189,11 +181,11 @@ class Bootstrap:
                 self._copy.give_up(has_waited=False)
             self._begin_joining()
             return
-        if self._copy.blind_reason():
+        if self._copy.blindness():
             self._copy.restart_timer()  # so that the peers have their time once discovery finds them
         wait = self._copy.wait()
         if not self._copy.may_give_up(wait):
-            self.not_ready_reason = wait.reason
+            self.not_ready_reason, self._stalled_after = wait.reason, wait.stalled_after
         else:
             self._copy.give_up(has_waited=wait.seconds > 0)
             self._gave_up_because = wait.reason if wait.seconds else None
@@ -206,8 +198,10 @@ class Bootstrap:
     def _advance_join(self) -> None:
         if reason := self._join.awaits_discovery():
             self._join.restart_timer()
-        if reason := reason or self._join.awaits_peers() or self._rename_reason():
-            self.not_ready_reason = reason
+        if reason := reason or self._join.awaits_peers():
+            self.not_ready_reason, self._stalled_after = reason, STALLED_SECONDS
+        elif self._renames and (reason := self._renames.wait_reason()):
+            self.not_ready_reason, self._stalled_after = reason, 0 if self._renames.sees_map() else STALLED_SECONDS
         else:
             self._gave_up_because = self._gave_up_because or self._join.shortfall()
             self._turn_ready()
@@ -216,7 +210,7 @@ class Bootstrap:
         self._began = self._now()
         self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self._strict), Sources()
         self._logged_reason = self._gave_up_because = None
-        self._logged_stall = False
+        self._logged_stall, self._stalled_after = False, STALLED_SECONDS
         self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
         self.reads.set_ready(False)
         self._restraint.begin()

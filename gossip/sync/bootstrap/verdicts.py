@@ -34,6 +34,9 @@ ANSWER_SECONDS = 10.0
 UNREACHABLE_TIMEOUT_SECONDS = 5.0
 """Seconds that a node waits for silent addresses, once all peers that answer have turned out to be new, too."""
 
+STALLED_SECONDS = 300.0
+"""A bootstrap that takes this long is a problem even if it makes progress, as in the alert GossipcarWaitingForMap."""
+
 STRICT = "(BOOTSTRAP_POLICY=strict)"
 """Suffix for the reason why a node is not ready. It tells the operator which setting makes the node wait."""
 
@@ -111,6 +114,8 @@ class Wait(NamedTuple):
 
     seconds: float
     reason: str
+    stalled_after: float = STALLED_SECONDS
+    """Seconds since the bootstrap began from which this wait is a problem."""
 
 
 def is_sign_of_map(verdict: Verdict) -> bool:
@@ -128,7 +133,9 @@ def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
     is_copying = Finding(Verdict.HAS_MAP) in findings
     blocking = [cause for verdict, cause in findings if is_sign_of_map(verdict)]
     if situation.is_strict and (blocking or situation.is_called):
-        return Wait(math.inf, _COPYING if is_copying else f"{blocking[0] if blocking else _CALLED} {STRICT}")
+        if is_copying:
+            return Wait(math.inf, _COPYING)
+        return Wait(math.inf, f"{blocking[0] if blocking else _CALLED} {STRICT}", stalled_after=0)
     counts_as = _COUNTS_AS[situation.is_strict]
     wait = _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
     causes = [cause for _, cause in findings if cause]

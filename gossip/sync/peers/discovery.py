@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Sequence
 from io import StringIO
 from ipaddress import ip_address
 from itertools import chain
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from gossip.config.settings import Settings
 from gossip.observability.logs import faults_log
@@ -77,10 +77,15 @@ clusters cache DNS answers for 30 s."""
 
 _NO_SUCH_HOST = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
-NO_ADDRESSES = "has no addresses, not even this node's"
-"""Part of the reason why a node is not ready. At a first install, a DNS cache causes it for a while."""
-
 log = logging.getLogger("gossipcar.peers")
+
+
+class Blindness(NamedTuple):
+    """Why discovery can't tell whether peers exist."""
+
+    reason: str
+    may_be_dns_lag: bool
+    """Whether a DNS cache can cause this for a while, as at a first install."""
 
 
 Query = TypeVar("Query")
@@ -126,14 +131,15 @@ class Discovery(Daemon, ABC, Generic[Query]):
         `any_node_answers` says whether a node of the cluster, possibly this node, runs at an address from that lookup.
         """
 
-    def blind_reason(self, any_node_answers: bool) -> str | None:
-        """Returns a human-readable reason why this discovery source can't tell whether peers exist; None if it can.
+    def blindness(self, any_node_answers: bool) -> Blindness | None:
+        """Returns why this discovery source can't tell whether peers exist; None if it can.
 
         A failed lookup doesn't count if earlier or other lookups found addresses, and a node answers at one of them
         (`any_node_answers`).
         """
         if self.failure and not (self.addresses and any_node_answers):
-            return "DNS does not answer, so this node cannot find the peers that may have the map"
+            reason = "DNS does not answer, so this node cannot find the peers that may have the map"
+            return Blindness(reason, may_be_dns_lag=False)
         return None
 
     def start(self, is_urgent: Callable[[], bool] = lambda: False) -> None:
@@ -419,12 +425,13 @@ class DnsDiscovery(Discovery[str]):
             return 0.0 if any_node_answers else OUTDATED_SECONDS
         return OUTDATED_SECONDS if self.failure else EMPTY_SECONDS
 
-    def blind_reason(self, any_node_answers: bool) -> str | None:
-        if (reason := super().blind_reason(any_node_answers)) or self._has_listed:
-            return reason
-        return (
-            f"{self._name} {NO_ADDRESSES}: it must be a headless Service that selects this pod, with "
-            "publishNotReadyAddresses"
+    def blindness(self, any_node_answers: bool) -> Blindness | None:
+        if (blindness := super().blindness(any_node_answers)) or self._has_listed:
+            return blindness
+        return Blindness(
+            f"{self._name} has no addresses, not even this node's: it must be a headless Service that selects this "
+            "pod, with publishNotReadyAddresses",
+            may_be_dns_lag=True,
         )
 
     def _look_up(self, record_type: str) -> list[Address]:
