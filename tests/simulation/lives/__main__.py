@@ -9,6 +9,7 @@ from multiprocessing import Pool
 
 from tests.simulation.lives.excuses import report
 from tests.simulation.lives.life import Life
+from tests.simulation.lives.planted import FAULTS
 
 
 def verdict(seed):
@@ -17,7 +18,9 @@ def verdict(seed):
     return violation and f"seed {seed}: {violation}", life.excuses
 
 
-def speed_up():
+def prepare(fault):
+    if fault:
+        FAULTS[fault](setattr)
     gc.freeze()
     gc.set_threshold(50_000)
     time.sleep = lambda _: None  # the store yields between batches, which only takes time with one real thread
@@ -26,14 +29,17 @@ def speed_up():
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.lives", description=__doc__)
     parser.add_argument("seeds", help="one seed, such as 7, or a range, such as 0-999")
-    first, _, last = parser.parse_args().seeds.partition("-")
+    parser.add_argument("--fault", choices=FAULTS, help="plant this fault in the product")
+    options = parser.parse_args()
+    first, _, last = options.seeds.partition("-")
     if not last:
+        prepare(options.fault)
         life = Life(int(first))
         violation = life.run()
         print(*life.history, sep="\n")
         return 1 if violation else 0
     seeds, failures, excuses = range(int(first), int(last) + 1), 0, Counter()
-    with Pool(initializer=speed_up) as pool:
+    with Pool(initializer=prepare, initargs=[options.fault]) as pool:
         for line, used in pool.imap(verdict, seeds, chunksize=5):
             excuses.update(used)
             if line:

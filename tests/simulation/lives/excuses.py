@@ -14,7 +14,7 @@ class Excuse(Enum):
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
     WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
     STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
-    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "If several pods share the wrong clock"
+    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "unless several pods share the wrong clock"
     SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"
 
     # For a deleted key that returns, or a needless verdict

@@ -1,0 +1,130 @@
+"""Faults that the lives must find. Each function plants one in the product, with `patch` in place of `setattr`."""
+
+from gossip.store.entries.entry import NEVER
+from gossip.store.maintenance.clock_repair import ClockRepair
+from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.renewals import Renewals
+from gossip.store.retention.tombstones import Tombstones
+from gossip.sync.bootstrap.copying import Copy
+from gossip.sync.bootstrap.joining import Sources
+from gossip.sync.bootstrap.phases import Bootstrap
+from gossip.sync.bootstrap.renames import RenameGuard
+from gossip.sync.doubt import Doubt
+from gossip.sync.handover import Handover
+from gossip.sync.histories import HistoryRules
+from gossip.sync.round.incoming import IncomingComparisons
+from gossip.sync.round.initiator import Initiator
+from gossip.sync.round.protocol import PeerProtocol
+
+FAULTS = {}
+
+
+def fault(plant):
+    FAULTS[plant.__name__] = plant
+
+
+@fault
+def no_staleness(patch):
+    patch(HistoryRules, "is_stale", lambda *_, **__: False)
+
+
+@fault
+def any_map_makes_stale(patch, is_stale=HistoryRules.is_stale):
+    def with_one_map(side):
+        return side._replace(history=side.history._replace(founded=1))
+
+    patch(HistoryRules, "is_stale", lambda rules, *sides, **how: is_stale(rules, *map(with_one_map, sides), **how))
+
+
+@fault
+def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
+    def swap_if_both_may_be(rules, one, other, **how):
+        both_may_be = rules._may_lack_deletes(one, other) and rules._may_lack_deletes(other, one)
+        return is_stale(rules, *((other, one) if both_may_be else (one, other)), **how)
+
+    patch(HistoryRules, "is_stale", swap_if_both_may_be)
+
+
+@fault
+def own_writes_are_doubted(patch, create=Doubt.__init__):
+    patch(Doubt, "__init__", lambda doubt, store, until, _, **rest: create(doubt, store, until, NEVER, **rest))
+
+
+@fault
+def renewals_are_doubted(patch):
+    patch(Renewals, "would_have_expired", lambda *_: False)
+
+
+@fault
+def ready_after_a_verdict(patch):
+    patch(Bootstrap, "restart", lambda _: None)
+
+
+@fault
+def incoming_syncs_are_overlooked(patch):
+    patch(IncomingComparisons, "record", lambda *_: False)
+
+
+@fault
+def wrong_clock_makes_peers_stale(patch):
+    patch(Expiry, "has_expired_early", False)
+
+
+@fault
+def clock_repair_shortens_all_ttls(patch):
+    patch(ClockRepair, "on_expiry_change", lambda *_: None)
+
+
+@fault
+def tombstones_last_a_tenth(patch):
+    patch(Tombstones, "_collect_until", lambda tombstones, now: now - tombstones.lifetime // 10)
+
+
+@fault
+def starting_peer_ends_the_copy(patch, add=Sources.add):
+    patch(Sources, "add", lambda sources, peer: add(sources, peer._replace(starting=False)))
+
+
+@fault
+def strict_gives_up(patch, create=Copy.__init__):
+    patch(
+        Copy, "__init__", lambda copy, peers, discoveries, now, _: create(copy, peers, discoveries, now, strict=False)
+    )
+
+
+@fault
+def no_rename_guard(patch):
+    patch(RenameGuard, "wait_reason", lambda _: None)
+
+
+@fault
+def endless_rename_guard(patch):
+    patch(RenameGuard, "wait_reason", lambda _: "it waits for ever")
+
+
+@fault
+def no_wait_for_a_successor(patch, run=Handover.run):
+    patch(Handover, "run", lambda handover, timeout, _: run(handover, timeout))
+
+
+@fault
+def handover_to_a_leaving_peer(patch, sync=Initiator.sync):
+    def overlook_leaving(*arguments, **options):
+        result = sync(*arguments, **options)
+        if result and result.peer and "leaving_by" in options:
+            result.peer = result.peer._replace(leaving=False)
+        return result
+
+    patch(Initiator, "sync", overlook_leaving)
+
+
+@fault
+def handover_sends_nothing(patch, sync_requests=PeerProtocol.sync_requests):
+    def only_ping(protocol, result, leaving=False):
+        if not leaving:
+            yield from sync_requests(protocol, result)
+        answer = yield protocol.ping_message()
+        result.peer, result.complete = answer.sender, True
+        yield None
+
+    patch(PeerProtocol, "sync_requests", only_ping)
