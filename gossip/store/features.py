@@ -113,8 +113,6 @@ class FeatureHooks(Hooks):
         if old_expiry != new_expiry:
             self._expiry.queue.move(key, old_expiry, new_expiry)
             self._clock_repair.on_expiry_change(key, new_expiry)
-            if old and new and old.stamp == new.stamp and new.value is not None:
-                self._expiry.renewals.on_expiry_change(key, new, old_expiry, new_expiry)
         if old_use or new_use:
             self._lru.on_change(key, old, new, old_use, new_use, growth)
             if self._census:

@@ -312,6 +312,7 @@ class Store:
                 return None
             if entry:
                 self._ttl_changer.apply(key, entry)
+                self.expiry.renewals.on_ttl_change(key, entry, visible.expires_at)
                 # The caller gets the value back even if the expiry that it has just set has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:

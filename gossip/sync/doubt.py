@@ -4,15 +4,16 @@ A value is *doubted* if a delete is the likeliest reason for the peer to lack it
 
 | value | because |
 | --- | --- |
-| written after `Doubt.until` | the peer would still have its tombstone |
-| written here since the last sync, or the anchor of such an increment | the peer has never had it |
+| written lately | the peer would still have its tombstone |
+| written since the last sync, by this node or by one that it replaces | the peer may never have had it |
+| the anchor of a counter whose shards are all undoubted | the shards need it |
 | alive only through a renewal since the last sync | it has expired at the peer |
 | with a TTL, if the peer's clock was ahead | it may have expired at the peer |
 """
 
 from gossip.clock import UnixMicros
-from gossip.store.counters.pn_counter import FOLD_ORIGIN
-from gossip.store.entries.entry import Entry, write_of
+from gossip.store.counters.pn_counter import FOLD_ORIGIN, client_key
+from gossip.store.entries.entry import Entry, apply_expiry, write_of
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.hooks import Items
 from gossip.store.store import Store
@@ -21,38 +22,53 @@ from gossip.store.store import Store
 class Doubt:
     """The doubted values of a store. Safe to use from any thread."""
 
-    def __init__(self, store: Store, until: UnixMicros, own_until: UnixMicros, spares_ttls: bool) -> None:
-        """This node's own writes are doubted only up to the timestamp `own_until`."""
+    def __init__(self, store: Store, own_until: UnixMicros, others_until: UnixMicros) -> None:
+        """Doubts no write of this node after the timestamp `own_until`, and no other after `others_until`."""
         self._store = store
-        self.until = until
-        """The timestamp up to which current peers may have dropped the tombstones of deletes."""
         self._own_until = own_until
-        self._spares_ttls = spares_ttls
+        self._others_until = others_until
+        self._collected_until: UnixMicros = 0
+        self._spares_ttls = False
         self.removed_keys = 0
         """Number of keys that clients could see, and that `remove` has removed."""
 
     def extend(self, until: UnixMicros) -> None:
-        """Raises `until`, because peers go on dropping tombstones."""
-        self.until = max(self.until, until)
+        """Notes that a current peer may have dropped the tombstones of deletes up to this time."""
+        self._collected_until = max(self._collected_until, until)
+
+    def spare_ttls(self) -> None:
+        """Notes that a current peer's clock was ahead."""
+        self._spares_ttls = True
 
     def covers(self, key: bytes, entry: Entry) -> bool:
         """Returns whether an entry is a doubted value."""
         store = self._store
         if entry.value is None or not self._is_old(entry) or (self._spares_ttls and entry.expires_at):
             return False
-        if store.expiry.renewals.would_have_expired(key, store.clock.wall()):
+        if store.expiry.renewals.would_have_expired(client_key(key), store.clock.wall()):
             return False
         parts = store.get_all_stored(store.counters.entry_keys(key)) if may_be_anchor(entry) else []
-        return all(self._is_old(part) for _, part in parts)
+        shards = [part for stored, part in parts if stored != key]
+        return not shards or any(map(self._is_old, shards))
 
     def _is_old(self, entry: Entry) -> bool:
         # A fold needs all nodes, so one after the last sync is this node's own.
         is_own = write_of(entry)[1] in (self._store.node_id, FOLD_ORIGIN)
-        return entry.stamp <= (min(self.until, self._own_until) if is_own else self.until)
+        return entry.stamp <= min(self._collected_until, self._own_until if is_own else self._others_until)
 
     def remove(self, items: Items) -> None:
         """Removes doubted values that a current peer lacks, unless later writes have replaced them."""
         self._store.table.in_batches(items, self._remove_batch)
+
+    def remove_deleted(self, entries: Items) -> None:
+        """Removes the doubted values whose tombstones a current peer has sent, but too late for a merge."""
+        store, now, deleted = self._store, self._store.clock.wall(), []
+        for key, sent in entries:
+            theirs, mine = apply_expiry(sent, now), store.get_stored(key)
+            is_too_late = theirs.value is None and store.tombstones.is_collectable(theirs, now)
+            if is_too_late and mine and mine.write_id < theirs.write_id and self.covers(key, mine):
+                deleted.append((key, mine))
+        self.remove(deleted)
 
     def _remove_batch(self, items: Items) -> None:
         self.removed_keys += self._store.expiry.discard_values(items)

@@ -41,7 +41,7 @@ class HistoryRules:
         self._wall = wall
         self._lifetime, self._min_lifetime = tombstones.lifetime, tombstones.min_lifetime
         self._recent_micros = int(STALE_AFTER * tombstones.min_lifetime)
-        self._margin_micros = tombstones.min_lifetime - self._recent_micros
+        self.margin_micros = tombstones.min_lifetime - self._recent_micros
         self.grace_micros = min(GRACE_SECONDS * MICROS, self._recent_micros)
 
     def side(self, history: History, gc_watermark: UnixMicros) -> Side:
@@ -83,7 +83,7 @@ class HistoryRules:
         if not self._may_lack_deletes(other, one):
             return True
         lead = self.last_sync(other.history) - self.last_sync(one.history)
-        if by_last_sync_alone or abs(lead) > self._margin_micros:
+        if by_last_sync_alone or abs(lead) > self.margin_micros:
             return lead > 0
         may_have_copied_other = lead <= 0 and self.last_sync(one.history) == one.history.gap_start
         return one.gc_watermark < other.gc_watermark and not may_have_copied_other
@@ -98,4 +98,4 @@ class HistoryRules:
     def remembers_since(self, side: Side) -> UnixMicros:
         """Returns the time since which a node still has the tombstones of all deletes, with a margin."""
         by_age = self.last_sync(side.history, grace_periods=2) - int(self._lifetime * STALE_AFTER)
-        return max(by_age, side.gc_watermark + self._margin_micros)
+        return max(by_age, side.gc_watermark + self.margin_micros)

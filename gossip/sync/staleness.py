@@ -19,8 +19,9 @@ Invariants:
   Peers refuse its older entries. The verdict rests on clocks, so it removes nothing by itself.
 - Removal needs proof: a stale node *doubts* its old values (`doubt.py`), and removes one only if a current peer shows
   that it lacks the key. To such a peer, it sends the history of a new node, which no release takes for stale.
-- The map survives the peer: all other peers get the doubted values, with this node's true history. The doubt ends with
-  a complete sync with a current peer, or with any peer once no current one has been heard for a grace period.
+- The map survives the peer: other peers get the doubted values in diffs, with this node's true history. Pushes and
+  votes omit them. The doubt ends with a complete sync with a current peer, or with any peer once no current one has
+  been heard for a grace period.
 - Only the same map counts: a node that has a map is stale only compared with a peer that has the same
   `History.founded`, which spreads by complete syncs alone. So a node that has never had a map removes nothing from it.
 - Gaps end slowly: a sync can't show that a gap hid no deletes, because both nodes may have been cut off. So nodes that
@@ -38,6 +39,7 @@ from datetime import datetime, timezone
 from gossip.clock import MICROS, UnixMicros
 from gossip.store.entries.entry import NEVER
 from gossip.store.hooks import Items
+from gossip.store.merge import MergeResult
 from gossip.store.store import Store
 from gossip.sync import compat
 from gossip.sync.bootstrap.phases import Bootstrap, Phase
@@ -62,7 +64,7 @@ class _Verdict:
     last_sync: UnixMicros
     gc_watermark: UnixMicros
     """This node's GC watermark before it adopted the peer's, which would undo the verdict."""
-    heard_at: UnixMicros
+    heard_at: UnixMicros = 0
     """When the latest message of a current peer arrived."""
     logged_keys: int | None = None
 
@@ -91,8 +93,8 @@ class StalenessGuard:
         self._bootstrap = bootstrap
         self._rules = HistoryRules(store.tombstones, store.clock.wall)
         self._lock = threading.Lock()
-        self._copy_began = self._wall()
-        self._history = History(founded=0, synced=self._copy_began)
+        self._started = self._wall()
+        self._history = History(founded=0, synced=self._started)
         """Its `founded` is 0 until a complete sync in which one of the two nodes has a map."""
         self._own_until: UnixMicros = 0
         """This node's latest timestamp when its last complete sync began."""
@@ -154,7 +156,7 @@ class StalenessGuard:
         history = self._history
         if history.founded or self._bootstrap.phase is Phase.COPYING:
             return history
-        return history._replace(founded=self._copy_began)
+        return history._replace(founded=self._started)
 
     @property
     def own_until(self) -> UnixMicros:
@@ -204,9 +206,8 @@ class StalenessGuard:
             return  # almost every message takes this path
         with self._lock:
             if self._verdict:
-                if doubt := self.doubt_towards(peer):
-                    doubt.extend(self._rules.remembers_since(self._sides(peer)[1]))
-                    self._verdict.heard_at = self._wall()
+                if self.doubt_towards(peer):
+                    self._on_current_peer(self._verdict, peer)
             # After a pause, the peer may only be ahead with its sweep. The fingerprint sweeps here, so ask again.
             elif self._is_stale(peer) and self._store.fingerprint() != peer.fingerprint and self._is_stale(peer):
                 self._begin_doubt(peer)
@@ -216,10 +217,14 @@ class StalenessGuard:
                 starts, ends = zip(self._rules.gap_of(own), self._rules.gap_of(theirs), strict=True)
                 self._history = _with_gap(own, self._shared(Gap(min(starts), max(ends)), peer))
 
-    def on_merged(self, peer: NodeMeta, entries: Items) -> None:
-        """Notes that a peer's entries were merged. Another stale node may have brought removed values back."""
-        if (doubt := self.doubt) and not self.doubt_towards(peer) and any(doubt.covers(*item) for item in entries):
-            self.epoch += 1
+    def on_merged(self, peer: NodeMeta, entries: Items, merged: MergeResult) -> None:
+        """Notes that a peer's entries were merged."""
+        if not (doubt := self.doubt):
+            return
+        if self.doubt_towards(peer):
+            doubt.remove_deleted(entries)
+        elif merged.applied and any(doubt.covers(*item) for item in entries):
+            self.epoch += 1  # another stale node may have brought removed values back
 
     def on_in_sync(self, peer: NodeMeta, started: UnixMicros | None) -> None:
         """Records a complete sync with a peer. If they had different maps, the history of the older map goes on.
@@ -272,12 +277,21 @@ class StalenessGuard:
     def _begin_doubt(self, peer: NodeMeta) -> None:
         """Doubts this node's old values, and holds reads until they are compared with a current peer's."""
         last_sync, self._own_until = self._rules.last_sync(self._history), self.own_until
-        until = self._rules.remembers_since(self._sides(peer)[1])
-        doubt = Doubt(self._store, until, self._own_until, spares_ttls=compat.had_clock_ahead(peer))
+        # A node that has started since has the later values from a stale predecessor, whose own writes they are.
+        others_until = last_sync + self._rules.margin_micros if self._started > last_sync else NEVER
+        doubt = Doubt(self._store, self._own_until, others_until)
+        verdict = _Verdict(doubt, peer, self._wall(), last_sync, self.gc_watermark)
+        self._on_current_peer(verdict, peer)
         # The syncs of a grace period must not come to count while the doubt lasts.
         self._history = History(self.history.founded, last_sync)
-        now = self._wall()
-        self._verdict = self._latest_verdict = _Verdict(doubt, peer, now, last_sync, self.gc_watermark, heard_at=now)
+        self._verdict = self._latest_verdict = verdict
         self.epoch += 1
         self._bootstrap.restart()
-        log.info("comparing its map with its peers'", extra={"because": self._verdict.cause})
+        log.info("comparing its map with its peers'", extra={"because": verdict.cause})
+
+    def _on_current_peer(self, verdict: _Verdict, peer: NodeMeta) -> None:
+        verdict.heard_at = self._wall()
+        verdict.doubt.extend(self._rules.remembers_since(self._sides(peer)[1]))
+        has_withdrawn_watermark = self.gc_watermark_of(verdict.peer).until and not self.gc_watermark_of(peer).until
+        if has_withdrawn_watermark or compat.had_clock_ahead(peer):
+            verdict.doubt.spare_ttls()

@@ -5,8 +5,10 @@ from collections import deque
 import pytest
 
 from gossip.clock import MICROS
+from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
+from gossip.sync.bootstrap.restraint import MapSize, Restraint
 from gossip.sync.wire.messages import GcWatermark, SyncResult
 from tests.simulation.partitioned import Cluster
 from tests.support.fakes import over_the_wire
@@ -96,6 +98,37 @@ def test_stale_node_gives_its_map_to_a_successor_if_its_peer_has_gone():
     assert count(cluster, KEYS) == [200, 200, 200, 200]
 
 
+def test_successor_keeps_the_stale_nodes_own_writes_when_the_peer_returns():
+    cluster = pair([b"deleted"])
+    cluster.pass_seconds(HOUR)
+    cluster.stores[0].put(b"own", b"v")
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    cluster.keep_in_sync(1, cluster.add(), seconds=130)
+    give_verdict(cluster)
+    cluster.sync(successor := cluster.add(), 0)
+    cluster.sync(successor, 1)
+    assert cluster.contents(1, successor) == [{b"missed": b"v", b"own": b"v"}] * 2
+
+
+def test_stale_node_evicts_nothing_for_the_values_that_it_is_about_to_remove():
+    cluster = Cluster(2, StoreLimits(store_bytes=2**20))
+    (stale, peer), bootstrap = cluster.stores, cluster.bootstraps[0]
+    bootstrap._restraint = Restraint(stale, lambda _: MapSize(2**20, 0, 0))
+    old, new = ([b"%b %d" % (kind, number) for number in range(700)] for kind in (b"old", b"new"))
+    peer.put_all(dict.fromkeys(old, (bytes(1000), b"")))
+    cluster.keep_in_sync(0, 1, seconds=2)
+    outdate_node_0(cluster, deleted=old)
+    peer.put_all(dict.fromkeys(new, (bytes(1000), encode_attributes(flags=0))))
+
+    def send(message):
+        answer = over_the_wire(cluster.exchanges[1])(message)
+        bootstrap.check_room(Address("10.0.0.2", 46747), answer)
+        return answer
+
+    cluster.exchanges[0].sync_with(send)
+    assert (count(cluster, old), count(cluster, new)) == ([0, 0], [700, 700])
+
+
 @either_begins
 def test_comparison_goes_on_when_the_peer_returns(order):
     cluster = pair(KEYS)
@@ -119,6 +152,21 @@ def test_removals_are_bounded_for_each_message_and_watchers_learn_of_each():
     cluster.exchanges[0].sync_with(lambda message: counts.append(store.key_count) or send(message))
     assert max(map(int.__sub__, counts, [*counts[1:], 1])) < 40
     assert sorted(each.key for each in store.changes.since(0, 999, 999) if each.entry.value is None) == sorted(KEYS)
+
+
+@either_begins
+def test_key_does_not_return_if_its_tombstone_ends_during_the_comparison(order):
+    cluster = pair([b"deleted"])
+    other = cluster.add()
+    cluster.wall.now += MICROS // 4
+    cluster.stores[1].delete([b"deleted"])
+    cluster.pass_seconds(DAY - 200)
+    cluster.keep_in_sync(1, other, seconds=200)
+    cluster.wall.now += MICROS // 2  # merges ignore the tombstone by now, but the next sweep is still to come
+    cluster.sync(*order)
+    cluster.pass_seconds(1)
+    meet(cluster, order)
+    assert count(cluster, [b"deleted"]) == [0, 0, 0]
 
 
 def test_vote_of_a_stale_node_has_no_doubted_value():
@@ -216,7 +264,30 @@ def test_renewal_at_a_stale_node_does_not_undo_a_logout():
     assert count(cluster, SESSIONS) == [19, 19]
 
 
+def test_peers_own_renewal_does_not_undo_its_logout():
+    cluster = pair()
+    log_in(cluster, seconds=HOUR)
+    cluster.stores[0].merge(
+        [(SESSIONS[0], cluster.stores[1].set_expiry(SESSIONS[0], expiry(cluster.stores[1], 30 * DAY)))]
+    )
+    outdate_node_0(cluster, deleted=SESSIONS[:1])
+    meet(cluster, (0, 1))
+    assert count(cluster, SESSIONS) == [0, 0]
+
+
 # Clocks
+
+
+def test_clock_that_runs_ahead_after_the_verdict_ends_no_session():
+    cluster = pair()
+    log_in(cluster, seconds=3 * DAY)
+    outdate_node_0(cluster)
+    give_verdict(cluster)
+    cluster.leads[1] = 3 * DAY
+    cluster.pass_seconds(300)
+    cluster.leads[1] = 0
+    meet(cluster, (0, 1))
+    assert count(cluster, SESSIONS) == [20, 20]
 
 
 @either_begins

@@ -9,7 +9,7 @@ Invariants:
   accepted it, even a peer whose own clock is ahead by `MAX_CLOCK_SKEW`.
 - True order: all times are reduced by the amount that the clock was set back. So the entries count as written when they
   really were, and win or lose against the writes of peers accordingly.
-- Right expiries stay: until the repair, new timestamps are still ahead, but new expiries come from the right clock.
+- Later TTLs stay: an expiry that was set after the correction is not moved, although its entry's timestamp is.
 - Deterministic: nodes on one machine share the wrong clock and accept each other's entries. So each node restamps all
   such entries, whichever node wrote them, and all nodes compute the same timestamps.
 - Trusted clock: the wall clock counts as right once it has not been set for some seconds and a peer's clock agrees.

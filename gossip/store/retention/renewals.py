@@ -13,7 +13,7 @@ RENEWAL_QUOTA = 16
 
 
 class Renewals:
-    """The values that were renewed since this node's last sync. Safe to use from any thread."""
+    """The values that this node's clients have renewed since its last sync. Safe to use from any thread."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -21,9 +21,9 @@ class Renewals:
         self._former_expiries: dict[int, UnixMicros] = {}
         """The expiry before a key's first renewal, by the key's hash, because keys can be long."""
 
-    def on_expiry_change(self, key: bytes, new: Entry, old_expiry: UnixMicros, new_expiry: UnixMicros) -> None:
-        """Notes that a value's expiry has changed without a write. An expiry of 0 means no TTL."""
-        if not old_expiry or 0 < new_expiry < old_expiry:
+    def on_ttl_change(self, key: bytes, new: Entry, old_expiry: UnixMicros) -> None:
+        """Notes that a client has changed a value's TTL. An expiry of 0 means no TTL."""
+        if not old_expiry or 0 < new.expires_at <= old_expiry:
             return
         if new.stamp > self._synced_until and write_of(new)[1] == self._table.node_id:
             return  # a stale node keeps such a write anyway

@@ -200,9 +200,8 @@ class Tombstones:
     def note_collected(self, tombstone: Entry, now: UnixMicros, swept_at: UnixMicros) -> None:
         """Raises the GC watermark over a tombstone that was dropped at the end of its lifetime, and no further.
 
-        From that, a peer learns whether it is stale. So a tombstone doesn't count if all values that it hides have
-        expired. And a value that has expired in a pause counts from `swept_at`, the sweep before that pause: its TTL
-        can't have been set later.
+        Peers judge staleness by the watermark, so only a tombstone that may hide a live value raises it. A value that
+        has expired in a pause counts from `swept_at`, the sweep before that pause: its TTL can't have been set later.
         """
         if absent_since(tombstone) <= now - self.lifetime and last_expiry(tombstone) > now:
             changed = min(absent_since(tombstone), max(swept_at, tombstone.stamp))

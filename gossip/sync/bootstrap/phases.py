@@ -27,7 +27,7 @@ from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.read_gate import ReadGate
-from gossip.sync.wire.messages import Message, NodeMeta, PeerFault, SyncResult
+from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, NodeMeta, PeerFault, SyncResult
 from gossip.threads import Threads
 
 REPORT_SECONDS = 2.0
@@ -167,7 +167,7 @@ class Bootstrap:
     def restart(self) -> None:
         """Blocks reads until the next complete sync, because this node may have missed deletes.
 
-        A node that has ended a copy has a map to serve and to hand over, so it waits as without the strict policy.
+        A node that has ended a copy has a map to serve and to hand over, so it uses the best-effort policy from now on.
         """
         with self._lock:
             if self.phase is not Phase.COPYING:
@@ -254,7 +254,9 @@ class Bootstrap:
 
     def check_room(self, address: Address, answer: Message) -> bool:
         """If a peer's answer overfills this node, asks whether its map fits. Returns whether it has asked. Blocks."""
-        if not (answer.sender.is_ready and self._restraint.is_over_limits(answer.entries)):
+        # New entries can arrive a message before a stale node removes its old ones, and it must not evict for those.
+        spare_bytes = 2 * MESSAGE_BUDGET if self._has_had_map else 0
+        if not (answer.sender.is_ready and self._restraint.is_over_limits(answer.entries, spare_bytes)):
             return False
         fits = self._restraint.can_hold(address)
         with self._lock:

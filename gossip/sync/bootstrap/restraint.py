@@ -86,12 +86,15 @@ class Restraint:
         """Whether the store is restrained, and would otherwise evict all cache entries."""
         return self._store.capacity.is_restrained and self._store.capacity.unevictable_fill() > 1
 
-    def is_over_limits(self, incoming: Sequence[tuple[bytes, Entry]] = ()) -> bool:
-        """Returns whether the store is restrained, and exceeds its limits, or may with the `incoming` entries."""
+    def is_over_limits(self, incoming: Sequence[tuple[bytes, Entry]] = (), spare_bytes: int = 0) -> bool:
+        """Returns whether the store is restrained, and with the `incoming` entries may exceed its limits by more than
+        `spare_bytes`."""
         store = self._store
-        return store.capacity.is_restrained and not self._fits(
-            store.total_bytes + sum(entry_size(*item) for item in incoming), store.entries + len(incoming)
-        )
+        if not store.capacity.is_restrained:
+            return False
+        size = store.total_bytes + sum(entry_size(*item) for item in incoming)
+        slack = 1 + spare_bytes / store.limits.store_bytes
+        return not self._fits(size / slack, (store.entries + len(incoming)) / slack)
 
     def can_hold(self, peer: Address) -> bool:
         """Asks a peer for the size of its map, and returns whether this node can hold it; False if unknown. Blocks."""
@@ -102,5 +105,5 @@ class Restraint:
         # This node may still hold values that the peer has just deleted, and must not evict for those.
         return self._fits(size.unevictable_bytes, size.unevictable_entries) and not self.is_too_small
 
-    def _fits(self, size: int, entries: int) -> bool:
+    def _fits(self, size: float, entries: float) -> bool:
         return size <= self._store.limits.store_bytes and entries <= self._store.limits.entries

@@ -145,8 +145,7 @@ class PeerProtocol:
         if stale_since:
             entries = [(key, entry) for key, entry in entries if entry.stamp > stale_since]
         merged = (merge or self._store.merge)(entries)
-        if merged.applied:
-            self._staleness.on_merged(message.sender, entries)
+        self._staleness.on_merged(message.sender, entries, merged)
         if message.sender.latest_time > self._store.clock.latest:
             self._store.observe_time(message.sender.latest_time)
         return merged

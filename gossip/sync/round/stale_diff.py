@@ -32,7 +32,7 @@ class StaleDiffWriter(DiffWriter):
             self._add_child_hashes(subtree)
 
     def _answer_wants(self, keys: list[bytes]) -> None:
-        # They stem from a digest of before the verdict, and the next comparison finds the same keys.
+        # These wants answer a digest that was sent before the verdict. The next comparison finds the same keys.
         self.message.truncated |= bool(keys)
 
     def _add_key_digest(self, subtree: int, items: Items) -> None:

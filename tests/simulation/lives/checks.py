@@ -12,6 +12,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 
 from gossip.clock import MICROS
+from gossip.sync.bootstrap.phases import Phase
 from tests.simulation.lives.excuses import Excuse
 
 OVERLOOKED_SYNCS = 2
@@ -55,6 +56,8 @@ class _Truth:
 
     copy: _Copy
     first_ready: float = math.inf
+    copied_at: float = math.inf
+    """When it ended its first copy. From then on, peers must assume that it takes deletes."""
     is_ready: bool = False
     has_verdict: bool = False
     """Whether it has turned out stale in this step."""
@@ -63,6 +66,8 @@ class _Truth:
     unsynced: set = field(default_factory=set)
     """The keys that its own clients have written since it last had the same entries as a peer."""
     values_at_stop: set | None = None
+    answers: dict = field(default_factory=dict)
+    """By sidecar: its `heard` when it last answered this one."""
     answered_at: dict = field(default_factory=dict)
     """By IP address: the sidecar with which it last had a sync there."""
     seen_deletes: set = field(default_factory=set)
@@ -145,6 +150,7 @@ class Checks:
         if sender in self._truths and receiver in self._truths:
             self._requests.append((self._timeline.age, sender, receiver))
             one, other = self._truths[sender], self._truths[receiver]
+            one.answers[receiver] = self._heard_by(receiver)
             if not (one.is_ready or other.is_ready):
                 one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
             if one.values - other.values <= self._deletes.keys():
@@ -154,6 +160,8 @@ class Checks:
         if not (truth := self._truths.get(sidecar)):
             return
         was_ready, truth.is_ready = truth.is_ready, sidecar.bootstrap.is_ready
+        if sidecar.bootstrap.phase is not Phase.COPYING:
+            truth.copied_at = min(truth.copied_at, self._timeline.age)
         if truth.has_verdict or (was_ready and not truth.is_ready):
             truth.has_verdict = False
             self._check_verdict(sidecar)
@@ -199,7 +207,7 @@ class Checks:
 
     def _on_sync(self, initiator, responder, result):
         one, other = self._truths[initiator], self._truths[responder]
-        heard = _latest(self._heard_by(initiator), self._heard_by(responder))
+        heard = _latest(self._heard_by(initiator), one.answers[responder])
         one.answered_at[responder.pod.host] = responder
         if result.is_finished:
             answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
@@ -234,10 +242,10 @@ class Checks:
         self._excuse(Excuse.WRONG_CLOCK)
 
     def _may_have_missed_delete(self, heard, peer):
-        """Returns whether `peer` knows of a time long ago in which a pod had clients, and which `heard` lacks."""
+        """Returns whether `peer` knows of a time long ago in which a pod had the map, and which `heard` lacks."""
         long_ago = self._timeline.age - self._recent_seconds
         return any(
-            max(heard.get(sidecar, 0), self._truths[sidecar].first_ready) < min(until, long_ago)
+            max(heard.get(sidecar, 0), self._truths[sidecar].copied_at) < min(until, long_ago)
             for sidecar, until in self._may_have_heard(peer).items()
         )
 

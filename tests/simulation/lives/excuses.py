@@ -14,7 +14,7 @@ class Excuse(Enum):
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
     WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
     STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
-    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "unless several pods share the wrong clock"
+    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "If several pods share the wrong clock, TTLs can end early in all pods."
     SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"
 
     # For a deleted key that returns, or a needless verdict
@@ -27,6 +27,9 @@ class Excuse(Enum):
     # For a strict pod that starts without the map
     START_BEHIND_SILENCE = KEEP_THE_MAP, "If no peer gives a sign of life for 40 s, the pod starts with an empty map"
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "If all pods with the map are newer than a cached answer"
+
+    # For a pod that stays unready
+    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If such pods are ready under two names, new pods of both wait"
 
 
 def report(lives_by_excuse):

@@ -11,6 +11,7 @@ from textwrap import shorten
 from gossip.observability.logs import Logfmt, faults_log
 from tests.simulation.lives.application import Application
 from tests.simulation.lives.checks import Checks, Violation
+from tests.simulation.lives.excuses import Excuse
 from tests.simulation.lives.kubernetes import Deployment, Template
 from tests.simulation.lives.network import SMALL_BYTES, Network
 from tests.simulation.lives.survival import Survival
@@ -123,7 +124,6 @@ class Life(logging.Handler):
         self._is_recovering = True
         self._heal()
         self._check_recovery()
-        self._survival.check_reads()
 
     # The history
 
@@ -334,11 +334,15 @@ class Life(logging.Handler):
             unready_since = {sidecar: unready_since.get(sidecar, timeline.now) for sidecar in unready}
             for sidecar, since in unready_since.items():
                 if timeline.now - since > START_SECONDS:
+                    if self._has_incomplete_maps_under_two_names():
+                        self._excuse(Excuse.STALL_UNDER_TWO_NAMES)
+                        return
                     raise Violation("no recovery", f"{sidecar} stays unready: {sidecar.bootstrap.not_ready_reason}")
         for _ in range(CONVERGENCE_SECONDS * 2):
             timeline.run(0.5)
             states = {(sidecar.bootstrap.is_ready, sidecar.store.fingerprint()) for sidecar in deployment.sidecars}
             if states == {(True, deployment.sidecars[0].store.fingerprint())}:
+                self._survival.check_reads()
                 return
         raise Violation("no recovery", "the pods' maps differ")
 
@@ -347,3 +351,7 @@ class Life(logging.Handler):
         oldest = next((pod for pod in self._deployment.active_pods if pod.is_ready), None)
         if oldest and oldest.template.cluster_name != self._deployment.template.cluster_name:
             self._apply(oldest.template)
+
+    def _has_incomplete_maps_under_two_names(self):
+        sidecars = (sidecar for sidecar in self._deployment.sidecars if sidecar.bootstrap.incomplete_reason)
+        return len({sidecar.settings.cluster_name for sidecar in sidecars}) > 1

@@ -47,7 +47,7 @@ def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
 
 @fault
 def own_writes_are_doubted(patch, create=Doubt.__init__):
-    patch(Doubt, "__init__", lambda doubt, store, until, _, **rest: create(doubt, store, until, NEVER, **rest))
+    patch(Doubt, "__init__", lambda doubt, store, _, others_until: create(doubt, store, NEVER, others_until))
 
 
 @fault

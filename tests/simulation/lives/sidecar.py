@@ -36,6 +36,8 @@ class Sidecar(Process):
         self.pod, self.name, self.settings = pod, name, settings
         self.started_at = timeline.now
         self.has_crashed = self.has_been_ready = False
+        self.shared_leads = set()
+        """The leads of its wrong clocks with which a peer has agreed."""
         self.successor = None
         """The sidecar to which it has handed its entries over."""
         self.peer = None
@@ -93,6 +95,9 @@ class Sidecar(Process):
         def answer(receiver):
             if abs(self.pod.machine.clock_lead - receiver.pod.machine.clock_lead) > self.settings.max_clock_skew:
                 return SignatureRejected("the clocks of the two nodes differ"), 0
+            if self.pod.machine.clock_lead and receiver is not self:
+                for each in (self, receiver):
+                    each.shared_leads.add(self.pod.machine.clock_lead)
             try:
                 response = receiver.node.ports.peer_services.responder.answer(message, self.settings.my_pod_ip)
             except PeerFault as fault:

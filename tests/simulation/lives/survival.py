@@ -4,6 +4,7 @@ A renewal counts as a write. A write is judged when its last copy goes, because 
 """
 
 import math
+from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -24,8 +25,6 @@ class _Write:
     has_wrong_time: bool
     holders: set
     former_holders: set = field(default_factory=set)
-    expired_at: set = field(default_factory=set)
-    """The sidecars at which a clock that was ahead has expired it."""
     removals: dict = field(default_factory=dict)
     """For each running sidecar that has removed the write without an excuse: for which peer."""
 
@@ -41,6 +40,8 @@ class Survival:
         self._timeline, self._excuse = timeline, excuse
         self._sidecars = []
         self._writes = {}
+        self._expired_early = defaultdict(set)
+        """By key: the sidecars at which a clock that was ahead has expired it, and that lack it since."""
         self._wrongly_timed = set()
         """The keys that a pod has written with a timestamp from a wrong clock."""
 
@@ -71,11 +72,12 @@ class Survival:
             return
         if write.is_in(entry):
             write.holders.add(sidecar)
+            self._expired_early[key].discard(sidecar)
             write.removals.pop(sidecar, None)
         elif sidecar in write.holders:
             excuse = self._excuse_for_removal(sidecar, key, write, old, entry)
             if excuse is Excuse.EXPIRY_BY_OWN_CLOCK:
-                write.expired_at.add(sidecar)
+                self._expired_early[key].add(sidecar)
             elif not excuse:
                 write.removals[sidecar] = sidecar.peer
             self._lose_copy(sidecar, key, write, excuse)
@@ -83,13 +85,15 @@ class Survival:
     def _excuse_for_removal(self, sidecar, key, write, old, entry):
         if write.expiry <= sidecar.store.clock.wall():
             return Excuse.EXPIRY_BY_OWN_CLOCK
+        if entry and entry.stamp < old.stamp and min(sidecar.shared_leads, default=0) < 0:
+            return Excuse.GROUP_WITH_WRONG_CLOCK
         if entry:
             is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
             return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
-        if len(write.expired_at) > 1 and sidecar.peer in write.expired_at:
-            return Excuse.GROUP_WITH_WRONG_CLOCK
-        side = write.holders | write.former_holders
-        return Excuse.SIDE_THAT_SHRANK if len(side) > 1 and sidecar.peer not in side else None
+        if sidecars := self._expired_early[key]:
+            return Excuse.GROUP_WITH_WRONG_CLOCK if any(each.shared_leads for each in sidecars) else None
+        was_shared = len(write.holders | write.former_holders) > 1
+        return Excuse.SIDE_THAT_SHRANK if was_shared and sidecar.peer not in write.holders else None
 
     def on_exit(self, sidecar):
         self._sidecars.remove(sidecar)
