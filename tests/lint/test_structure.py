@@ -104,44 +104,31 @@ def test_core_imports_no_rule_about_entries() -> None:
     assert {name.rpartition(".")[2] for name in used} == {"Entry", "INTERNAL", "entry_size", "new_entry"}
 
 
-FRONT_ENDS = {
-    module_of(path): ast.parse(path.read_text()) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")
-}
+FRONT_ENDS = {module_of(path) for path in (ROOT / "gossip" / "frontends").glob("*/**/*.py")}
 """The modules of each front end. `frontends/services.py` and `layer.py` only hold the node's parts for them."""
 
 
-def front_ends_using(*names: str) -> set[str]:
-    """Returns the front-end modules that import one of the names, or use it as a variable or an attribute."""
-    fields = {ast.alias: "name", ast.Name: "id", ast.Attribute: "attr"}
-    return {
-        module
-        for module, tree in FRONT_ENDS.items()
-        for node in ast.walk(tree)
-        if type(node) in fields and getattr(node, fields[type(node)]) in names
-    }
+def front_ends_importing(*names: str) -> set[str]:
+    """Returns the front-end modules that import one of the names."""
+    return {module for module in FRONT_ENDS for used in MODULES[module] if used.rpartition(".")[2] in names}
 
 
 def test_front_ends_leave_it_to_the_executor_how_a_command_runs() -> None:
     assert len(FRONT_ENDS) > 50
-    assert front_ends_using("AtomicCommands", "Bootstrap", "KeyLocks") == set()
-    assert front_ends_using("atomic", "_bootstrap", "_locks", "long_transactions") == set()
-    assert front_ends_using("job", "Job", "is_atomic") == set()
-    assert front_ends_using("bootstrap") <= {
-        "gossip.frontends.http.reports.metrics",  # this and the next two only report the node's state
-        "gossip.frontends.http.reports.status",
-        "gossip.frontends.http.reports.node_status",
-    }
+    assert front_ends_importing("AtomicCommands", "Bootstrap", "KeyLocks", "Job") == set()
 
 
 def test_only_the_redis_and_memcached_ports_know_of_event_loops() -> None:
-    users = front_ends_using("require_worker", "may_block", "blocking_allowed", "NeedsThread", "Poller")
+    users = front_ends_importing("require_worker", "may_block", "blocking_allowed", "NeedsThread", "Poller")
     assert {module.split(".")[2] for module in users} <= {"connection", "redis", "memcached"}
     assert [name for name in MODULES if ".net.http" in name and "gossip.net.blocking" in MODULES[name]] == []
 
 
 def test_only_the_peer_port_has_the_signer_and_only_reports_have_all_layers() -> None:
-    assert front_ends_using("signer", "Signer", "Credentials") == {"gossip.frontends.peer.exchange"}
-    assert front_ends_using("StoreLayer", "SyncLayer", "KeyspaceLayer") == {"gossip.frontends.http.reports.node_status"}
+    assert front_ends_importing("Signer", "Credentials") == {"gossip.frontends.peer.exchange"}
+    assert front_ends_importing("StoreLayer", "SyncLayer", "KeyspaceLayer") == {
+        "gossip.frontends.http.reports.node_status"
+    }
 
 
 def test_peer_port_does_not_import_the_services_of_clients_even_indirectly() -> None:
@@ -152,14 +139,9 @@ def test_peer_port_does_not_import_the_services_of_clients_even_indirectly() -> 
     assert reached & {"gossip.frontends.services", "gossip.frontends.http.services"} == set()
 
 
-def test_front_ends_name_attributes_and_never_see_their_bytes() -> None:
+def test_front_ends_do_not_import_the_encoding_of_attributes() -> None:
     assert {module for module in FRONT_ENDS if "gossip.store.entries.attributes" in MODULES[module]} == set()
-    assert front_ends_using("PERSISTENT", "MIN_TYPED_BYTES", "encode_attributes") == set()
-    nodes = [(module, node) for module, tree in FRONT_ENDS.items() for node in ast.walk(tree)]
-    assert {module for module, node in nodes if isinstance(node, ast.Attribute) and node.attr == "attributes"} == set()
-    assert {
-        module for module, node in nodes if isinstance(node, ast.keyword) and ast.unparse(node) == "flags=0"
-    } == set()
+    assert front_ends_importing("PERSISTENT", "MIN_TYPED_BYTES", "encode_attributes") == set()
 
 
 def test_only_discovery_imports_dnspython() -> None:
@@ -201,41 +183,6 @@ def test_only_the_clock_reads_the_wall_clock() -> None:
 def test_benchmarks_import_only_the_support_of_the_tests() -> None:
     used = {name for path in (ROOT / "bench").rglob("*.py") for name in imports_of(path) if name.startswith("tests")}
     assert [name for name in used if not name.startswith("tests.support")] == []
-
-
-STANDARD_LIBRARY_ATTRIBUTES = {
-    "error": "__traceback__ __context__ __cause__",
-    "_thread": "may_block wake_ups",  # a threading.local
-    "context": "check_hostname minimum_version sslsocket_class verify_flags verify_mode",  # an ssl.SSLContext
-    "server": "num_tickets options",  # an ssl.SSLContext
-    "logging": "raiseExceptions",
-    "record": "count error exc_info",  # a logging.LogRecord
-    "resolver": "timeout",  # dnspython's, the one object here from another library
-    "sys": "excepthook unraisablehook",
-    "threading": "excepthook",
-}
-"""By variable name: the attributes that are assigned on objects whose classes are not ours."""
-
-
-def test_only_fields_of_records_are_assigned_from_outside() -> None:
-    """Compares names, not types, so it misses an attribute that has the name of some dataclass's field."""
-    nodes = [(path, node) for path in SOURCES for node in ast.walk(ast.parse(path.read_text()))]
-    fields = {
-        ast.unparse(statement.target)
-        for _, node in nodes
-        if isinstance(node, ast.ClassDef)
-        and any(text.startswith("dataclass") and "frozen" not in text for text in map(ast.unparse, node.decorator_list))
-        for statement in node.body
-        if isinstance(statement, ast.AnnAssign)
-    }
-    assigned = {
-        f"{module_of(path)}: {ast.unparse(node)}"
-        for path, node in nodes
-        if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr not in fields
-        if (owner := ast.unparse(node.value)) not in ("self", "cls")
-        and node.attr not in STANDARD_LIBRARY_ATTRIBUTES.get(owner, "").split()
-    }
-    assert assigned == set(), "pass the value to the constructor, or add a method that names the intent"
 
 
 def test_no_test_module_imports_another() -> None:

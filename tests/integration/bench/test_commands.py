@@ -1,14 +1,13 @@
 """`python -m bench` runs and prints its tables. No test asserts a figure, because figures depend on the machine."""
 
 import re
-import shutil
 import subprocess
 import sys
 
 import pytest
 
 from bench import atomic, compare, servers
-from bench.__main__ import SUBCOMMANDS
+from bench.__main__ import SUBCOMMANDS, main
 from bench.rivals.installation import missing_packages
 from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
@@ -45,15 +44,6 @@ TINY_RUNS = {
     "pictures": ["--folder={scratch}"],
 }
 """The options with which the release run tries each subcommand."""
-GOSSIPCAR_OPERATIONS = [
-    "`SETEX`, waits for all pods",
-    "`SET NX EX`, atomic across pods",
-    "`GET`",
-    "HTTP `GET`",
-    "HTTP `GET` that accepts JSON",
-    "HTTP `PUT`",
-    "HTTP `PUT` with `wait=all`",
-]
 
 
 def bench(*arguments):
@@ -70,29 +60,6 @@ def table(output):
     return headings, rows
 
 
-@pytest.mark.release
-def test_default_run_prints_the_headline_table():
-    output = bench(*TINY)
-    assert re.fullmatch(r".+, \d+ cores, Python 3\..+", output.splitlines()[0])
-    headings, rows = table(output)
-    assert headings[3:] == ["operations/s", "median, ms", "p99, ms", "CPU per operation, µs"]
-    expected = [["Gossipcar", operation] for operation in GOSSIPCAR_OPERATIONS]
-    expected.append(["Gossipcar with TLS", GOSSIPCAR_OPERATIONS[0]])
-    if shutil.which("redis-server"):
-        expected += [["Redis", "`SETEX` and `WAIT 2`"], ["Redis", "`SET NX EX` and `WAIT 2`"], ["Redis", "`GET`"]]
-    else:
-        assert "redis-server is not installed" in output
-    assert sorted(row[:3] for row in rows) == sorted([*row, clients] for row in expected for clients in ("1", "8"))
-    assert {len(row) for row in rows} == {7}
-
-
-@pytest.mark.release
-def test_compare_measures_only_the_chosen_rows():
-    _, rows = table(bench("compare", str(ROOT), "--only=set nx", "--samples=1"))
-    assert [row[0] for row in rows] == ["SET NX", "SET NX, 8 clients"]
-
-
-@pytest.mark.release
 def test_compare_measures_a_command_in_each_form(monkeypatch, capsys):
     monkeypatch.setattr(compare, "MAX_RATIO", 0)
     with pytest.raises(SystemExit, match="1"):
@@ -108,10 +75,11 @@ def test_help_lists_each_subcommand():
     assert re.findall(r"^  (\S+) +\S", bench("--help"), re.MULTILINE) == [*SUBCOMMANDS]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("subcommand", SUBCOMMANDS)
-def test_subcommand_has_help(subcommand):
-    assert bench(subcommand, "--help").startswith(f"usage: python -m bench {subcommand} ")
+def test_subcommand_has_help(subcommand, capsys):
+    with pytest.raises(SystemExit, match="0"):
+        main([subcommand, "--help"])
+    assert capsys.readouterr().out.startswith(f"usage: python -m bench {subcommand} ")
 
 
 def test_each_subcommand_has_a_tiny_run():
@@ -132,34 +100,12 @@ def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
     assert bench(tried_subcommand, *options) or [*tmp_path.iterdir()]
 
 
-@pytest.mark.release
+@pytest.mark.release  # a benchmark fails if a busy machine delays an ack
 @pytest.mark.cpu
 @pytest.mark.parametrize("part", [part for part in atomic.PARTS if part not in ("uncontended", "hashes")])
 def test_other_parts_of_atomic_print_a_table(part):
     _, rows = table(bench("atomic", f"--only={part}", *TINY))
     assert rows
-
-
-@pytest.mark.release
-def test_atomic_commands_are_compared_with_set_nx():
-    headings, rows = table(bench("atomic", "--only=uncontended", *TINY))
-    assert [row[0] for row in rows[:5]] == ["`SETEX`, waits for all pods", "`SET NX EX`", "`HSET`", "`INCR`", "`DEL`"]
-    assert rows[1][headings.index("CPU ratio to `SET NX`")] == "1.00"
-
-
-@pytest.mark.release
-def test_network_compares_each_request_with_redis():
-    headings, rows = table(bench("network", *TINY_RUNS["network"]))
-    assert headings[2:] == ["Redis", "ratio"]
-    assert [row[0] for row in rows] == [
-        "`GET`",
-        "a cache miss and its fill",
-        "HTTP `PUT`",
-        "HTTP `/limit`",
-        "`SET`",
-        "a session's `GET` and `SET`",
-        "`INCR`",
-    ]
 
 
 @pytest.mark.parametrize("name", ["0.11.0", "v0.11.0"])

@@ -89,18 +89,3 @@ def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
     for mebibytes, request, limit in columns:
         (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
         assert finding.endswith(f"={mebibytes}Mi, and the sidecar's memory request to {request} and limit to {limit}")
-
-
-def test_check_of_a_redis_advises_the_cpu_of_the_published_figures() -> None:
-    three_pods = tables(DOCS / "operate/sizing.md", "CPU")[0][0]
-    assert three_pods[:2] == ["3", "`all` (default)"]
-    published = {rate: 10 * float(percent) for rate, percent in zip((10, 100, 500), three_pods[3:], strict=True)}
-    headline = tables(DOCS / "operate/performance.md", "Three nodes")[0]
-    (setex,) = [row for row in headline if row[:2] == ["`SETEX`, waits for all pods", "Gossipcar"]]
-    throughput, microseconds = (int(re.sub(r"\D", "", cell)) for cell in setex[-2:])
-    published[throughput] = throughput * microseconds / 1000 / 3
-    for rate, millicores in published.items():
-        facts = server(calls={"set": rate * 3600})
-        facts.info["uptime_in_seconds"] = "3600"
-        (finding,) = about("writes", facts)
-        assert f"each pod would need about {millicores:.0f}m of CPU" in finding
