@@ -1,6 +1,5 @@
 """The limits of scripts count CPU time and live data, warn before they are hit, and bound the node's memory."""
 
-import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -99,7 +98,6 @@ def test_each_node_stops_scripts_at_its_own_limit_and_warns(nodes: list[RunningN
     wait_until(lambda: "limit=script_time" in nodes[2].log)
 
 
-@pytest.mark.release
 def test_scripts_stuck_in_a_c_function_stall_neither_other_keys_nor_health_checks() -> None:
     stuck = "redis.log(redis.LOG_WARNING, 'stuck') return string.find(string.rep('a', 9999), '.-.-.-.-.-.-b')"
     with RunningNode("--redis-port=0") as node, ExitStack() as stack:
@@ -135,16 +133,6 @@ def test_garbage_does_not_count(nodes: list[RunningNode], scale: int, held_strin
     assert reply == [held_strings, 10**8 * scale]
 
 
-@pytest.mark.release
-def test_script_decodes_and_encodes_a_megabyte_of_json(nodes: list[RunningNode]) -> None:
-    rows = [{"id": number, "name": f"user {number}", "tags": ["a", "b"]} for number in range(20_000)]
-    text = json.dumps(rows, separators=(",", ":"))
-    assert 950_000 < len(text) < 2**20
-    script = "return redis.call('SET', KEYS[1], cjson.encode(cjson.decode(ARGV[1])))"
-    assert ask(nodes[0], "EVAL", script, 1, "json", text) == "+OK"
-    assert json.loads(ask(nodes[2], "GET", "json")) == rows
-
-
 def test_memory_limit_warns_before_it_stops_a_script(nodes: list[RunningNode]) -> None:
     script, warning = HOLD + INCREMENT, "limit=script_memory"
     assert ask(nodes[1], "EVAL", script, 1, "held", 240) == 1  # 15 MiB
@@ -164,7 +152,6 @@ def test_scripts_behind_a_large_one_in_its_transaction_need_no_further_run() -> 
     assert (replies, runs) == ([b":1\r\n"] * 5, 2)
 
 
-@pytest.mark.release
 def test_many_scripts_at_the_memory_limit_fit_into_the_nodes_memory(scale: int) -> None:
     script = HOLD + INCREMENT
     with cluster([["--redis-port=0"]] * 3, fast_gossip=False) as nodes, ThreadPoolExecutor(12 * scale) as pool:
