@@ -2,7 +2,6 @@
 
 import resource
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -10,8 +9,10 @@ from pathlib import Path
 import pytest
 import requests
 
+from tests.support.margins import Stopwatch
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import Resources, connect
+from tests.support.timeouts import endless
 
 SENDERS = 2000
 HEAD = b"GET /map?k=a HTTP/1.1\r\nHost: localhost\r\nX-Slow: " + b"x" * 1000
@@ -72,22 +73,23 @@ def test_400_partial_requests_keep_no_client_out_and_release_their_threads(begun
         wait_until(lambda: len([*threads.iterdir()]) <= before + 2, 30)
 
 
-@pytest.mark.release
 def test_2000_slow_clients_do_not_delay_a_normal_one() -> None:
     def metrics() -> str:
         return requests.get(f"{node.peer_url}/metrics", timeout=10).text
 
-    with RunningNode("--request-seconds=3600") as node, requests.Session() as session:
+    # A slow machine leaves the normal client idle for so long that a full port would evict its connection.
+    no_eviction = endless("gossip.net.capacity._MIN_IDLE_SECONDS")
+    with RunningNode("--request-seconds=3600", python_flags=no_eviction) as node, requests.Session() as session:
         node.put("a", b"1")
         # The normal client connects first, so that its connection is within the node's connection limit.
         session.get(f"{node.url}/map?k=a", timeout=10)
         resources = Resources(node)
         with sending(node.client_port):
             wait_until(lambda: 'gossipcar_connections{port="clients"} 544\n' in metrics(), what="a full port")
-            started = time.monotonic()
-            for _ in range(100):
-                assert session.get(f"{node.url}/map?k=a", timeout=10).status_code == 200
-            assert time.monotonic() - started < 10
+            with Stopwatch() as watch:
+                for _ in range(100):
+                    assert session.get(f"{node.url}/map?k=a", timeout=10).status_code == 200
+            assert watch.seconds < 10
             assert requests.get(f"{node.peer_url}/healthz", timeout=5).status_code == 200
             assert 'gossipcar_connections{port="clients"} 544\n' in metrics(), "the other slow clients wait"
         resources.wait_until_released()
