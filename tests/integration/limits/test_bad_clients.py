@@ -49,7 +49,7 @@ def holds(node: RunningNode, port: Port, key: bytes, value: bytes) -> bool:
     return value in send(port.number(node), port.ask([key]))
 
 
-@pytest.mark.ordinary_cases("HTTP-1047576")
+@pytest.mark.ordinary_cases("HTTP-1047576", "Redis-60000", "memcached-60000")
 @pytest.mark.parametrize("size", [60_000, MIB - 1000])
 def test_clients_that_send_single_bytes(
     node: RunningNode, port: Port, attack: Callable[..., Attack], size: int
@@ -72,7 +72,6 @@ def test_clients_that_send_half_a_request(node: RunningNode, port: Port, attack:
         others.last()
 
 
-@pytest.mark.ordinary_cases("HTTP", "Redis")
 def test_clients_that_never_read(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     write(node, port, LARGE, b"large")
     request = port.ask([b"large"])
@@ -84,18 +83,18 @@ def test_clients_that_never_read(node: RunningNode, port: Port, attack: Callable
     write(node, port, b"", b"large", b"another")  # otherwise there is no room for all flags in one answer
 
 
-@pytest.mark.release
-def test_a_thousand_clients_that_never_read(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
+def test_a_thousand_clients_that_never_read(
+    node: RunningNode, port: Port, attack: Callable[..., Attack], is_full_run: bool
+) -> None:
     """A copy of the value for each of them would take 60 MB."""
     write(node, port, b"m" * 60_000, b"medium")
     with attack(port, max_mib=40) as others, ExitStack() as stack:
         for _ in range(port.connections - 10):
             UnreadingClient(stack, port.number(node), port.ask([b"medium"]) * 100)
-        others.last(reads=200)
+        others.last(reads=200 if is_full_run else 20)
     write(node, port, b"", b"medium")
 
 
-@pytest.mark.ordinary_cases("flags")
 def test_clients_that_ask_for_many_values_and_never_read(
     node: RunningNode, port: Port, attack: Callable[..., Attack]
 ) -> None:
@@ -108,7 +107,7 @@ def test_clients_that_ask_for_many_values_and_never_read(
         others.last()
 
 
-@pytest.mark.ordinary_cases("HTTP-240000", "peers-240000")
+@pytest.mark.ordinary_cases("HTTP-240000", "peers-240000", "Redis-1000", "memcached-1000", "flags-1000")
 @pytest.mark.parametrize("count", [1_000, 240_000, 520_000])
 def test_requests_with_very_many_keys(
     node: RunningNode, port: Port, attack: Callable[..., Attack], count: int, is_full_run: bool
@@ -121,7 +120,6 @@ def test_requests_with_very_many_keys(
             assert SERVED in answer or port.refusal.match(answer)
 
 
-@pytest.mark.ordinary_cases("HTTP", "memcached", "Redis", "peers")
 def test_more_clients_than_allowed(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     """Each is served or refused."""
     with attack(port), ExitStack() as stack:
@@ -179,7 +177,6 @@ def test_requests_in_pieces_of_any_size(
             assert answer.count(SERVED) == answer.count(b"v" * 1000) == 1
 
 
-@pytest.mark.ordinary_cases("HTTP", "memcached", "Redis")
 def test_thousands_of_requests_at_once(node: RunningNode, port: Port, attack: Callable[..., Attack]) -> None:
     with attack(port):
         for answer in concurrently(4, partial(send, port.number(node), port.ask([b"kept"]) * 2000)):

@@ -26,7 +26,6 @@ ATTACKERS = 4
 """The number of concurrent attackers."""
 
 
-@pytest.mark.ordinary_cases("100 MiB of zeros", "a million wants")
 @pytest.mark.parametrize(("body", "status"), messages.BOMBS.values(), ids=messages.BOMBS.keys())
 def test_decompression_bombs(node: RunningNode, attack: Callable[..., Attack], body: bytes, status: int) -> None:
     raw = post(messages.compress(body), COMPRESSED)
@@ -84,16 +83,15 @@ def keys_of(node: RunningNode, prefix: str) -> list[str]:
     return [*requests.get(f"{node.url}/keys", params={"prefix": prefix}, timeout=TIMEOUT_SECONDS).json()["keys"]]
 
 
-@pytest.mark.release
 def test_false_digests(node: RunningNode, attack: Callable[..., Attack]) -> None:
     with attack():
         for body in (messages.random_child_hashes(), messages.digest_of_absent_keys()):
             assert concurrently(ATTACKERS, partial(status_of, node.peer_port, post(body))) == [200] * ATTACKERS
 
 
-@pytest.mark.release
-def test_broadcasts_of_long_keys(node: RunningNode, attack: Callable[..., Attack]) -> None:
-    raw = [post(messages.compress(messages.broadcast_of_long_keys(salt)), COMPRESSED) for salt in range(101)]
+def test_broadcasts_of_long_keys(node: RunningNode, attack: Callable[..., Attack], is_full_run: bool) -> None:
+    salts = range(101 if is_full_run else 31)
+    raw = [post(messages.compress(messages.broadcast_of_long_keys(salt)), COMPRESSED) for salt in salts]
     assert status_of(node.peer_port, raw[0]) == 200  # the node stores the entries from now on
     with attack():
         for message in raw[1:]:
@@ -134,24 +132,23 @@ def test_unauthenticated_messages_of_many_addresses_do_not_delay_peers(tmp_path:
         assert status_of(node.peer_port, sign(body, secret)) == 200
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
-    ("port", "target", "size", "status"),
+    ("port", "target", "status"),
     [
-        ("peer_port", "POST /exchange", 2**20, 400),
-        ("client_port", "PUT /map?k=crumbs", 2**20, 201),
+        ("peer_port", "POST /exchange", 400),
+        ("client_port", "PUT /map?k=crumbs", 201),
     ],
 )
 def test_bodies_in_chunks_of_one_byte(
-    node: RunningNode, attack: Callable[..., Attack], port: str, target: str, size: int, status: int
+    node: RunningNode, attack: Callable[..., Attack], port: str, target: str, status: int, is_full_run: bool
 ) -> None:
+    size = 2**20 if is_full_run else 2**18
     head = f"{target} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
     raw = head.encode() + b"1\r\nx\r\n" * size + b"0\r\n\r\n"
     with attack(max_mib=32):
         assert status_of(getattr(node, port), raw) == status
 
 
-@pytest.mark.release
 def test_thousands_of_false_peers(
     cluster: tuple[RunningNode, RunningNode], node: RunningNode, attack: Callable[..., Attack]
 ) -> None:
@@ -197,10 +194,11 @@ def test_deep_json_does_not_crash_a_node_with_small_thread_stacks() -> None:
         assert node.process.poll() is None
 
 
-@pytest.mark.release
-def test_queries_with_thousands_of_parameters(node: RunningNode, attack: Callable[..., Attack]) -> None:
+def test_queries_with_thousands_of_parameters(
+    node: RunningNode, attack: Callable[..., Attack], is_full_run: bool
+) -> None:
     with attack(), socket.create_connection(("127.0.0.1", node.client_port)) as connection:
-        for number in range(1100):
+        for number in range(1100 if is_full_run else 200):
             parameters = b"&".join(b"%x" % name for name in range(number, number + 1600))
             connection.sendall(b"GET /map?k=%d&%b HTTP/1.1\r\nHost: localhost\r\n\r\n" % (number, parameters))
             assert connection.recv(4096)

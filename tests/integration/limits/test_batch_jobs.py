@@ -11,8 +11,8 @@ LIMITS = {"loop": 2_500, "replicator": 2_500, "mutex": 1_500}
 """The most keys that a thread may touch between two polls, or while it holds the mutex."""
 
 
-@pytest.mark.independent
 @pytest.mark.ordinary_cases("mass expiry")
+@pytest.mark.independent
 @pytest.mark.parametrize("job", JOBS)
 def test_job_is_done_in_short_stretches(job, tmp_path):
     with beside(job, tmp_path, MIN_KEYS, python_flags=[str(ROOT / "tests/support/counted_node.py")]) as (pods, _, _):

@@ -67,7 +67,6 @@ def open_connections(stack: ExitStack, node: RunningNode, count: int) -> None:
         assert client.recv(1000).startswith(b"HTTP/1.1 404 ")
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("pod")  # for its limit on files
 def test_open_connection_takes_under_32_kib() -> None:
     with RunningNode() as node, ExitStack() as stack:
@@ -77,8 +76,7 @@ def test_open_connection_takes_under_32_kib() -> None:
         assert memory_mib(node, "VmRSS") < before + 16
 
 
-@pytest.mark.parametrize("count", [1000, 10_000])
-@pytest.mark.release
+@pytest.mark.parametrize("count", [1000, pytest.param(10_000, marks=pytest.mark.release)])
 def test_parallel_reads_with_fetch_of_node(pod: RunningNode, count: int) -> None:
     with ExitStack() as stack:
         open_connections(stack, pod, 512)  # their threads take memory, but the clients that wait must not
@@ -87,17 +85,17 @@ def test_parallel_reads_with_fetch_of_node(pod: RunningNode, count: int) -> None
     assert memory_mib(pod, "VmHWM") < before + 10
 
 
-@pytest.mark.release
 def test_parallel_increments_with_fetch_of_node_count_once_each(pod: RunningNode) -> None:
     totals = [int(line.split()[1]) for line in fetch_all(f"{pod.url}/add?k=n", 1000, "POST")]
     assert sorted(totals) == [*range(1, 1001)]
 
 
-@pytest.mark.release
-def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode) -> None:
+def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode, is_full_run: bool) -> None:
+    count = 10_000 if is_full_run else 1000
+
     async def read_all() -> None:
         async with AsyncClient(pod.url, timeout=60) as client:
-            assert Counter(await asyncio.gather(*(client.get("a") for _ in range(10_000)))) == {b"1": 10_000}
+            assert Counter(await asyncio.gather(*(client.get("a") for _ in range(count)))) == {b"1": count}
             assert sockets_to(pod.client_port) <= 32
 
     asyncio.run(read_all())
@@ -106,7 +104,6 @@ def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode) -
         assert sockets_to(pod.client_port) < 40, "32, unless threads return theirs at the same moment"
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("pod")  # for its limit on files
 def test_connections_that_are_idle_or_never_used_keep_no_client_out() -> None:
     with RunningNode("--request-seconds=3600") as node, ExitStack() as stack:
@@ -120,7 +117,6 @@ def test_connections_that_are_idle_or_never_used_keep_no_client_out() -> None:
         assert "there are too many" not in node.log
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("port", "command", "reply"),
     [

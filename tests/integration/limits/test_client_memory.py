@@ -77,10 +77,9 @@ def work_for(node: RunningNode, act: Callable[[], object]) -> float:
 # Memory
 
 
-@pytest.mark.release
-def test_burst_to_many_subscribers(node: RunningNode, attack: Attack) -> None:
+def test_burst_to_many_subscribers(node: RunningNode, attack: Attack, is_full_run: bool) -> None:
     with attack, ExitStack() as stack:
-        for _ in range(200):
+        for _ in range(200 if is_full_run else 80):
             UnreadingClient(stack, node.redis_port, encode("SUBSCRIBE", "events")).wait()
         burst = [encode("PUBLISH", "events", b"%4d" % number * 250) for number in range(2000)]
         send(node.redis_port, b"".join([encode("MULTI"), *burst, encode("EXEC")]))
@@ -102,14 +101,12 @@ def test_many_clients_that_leave_their_replies_unread(node: RunningNode, attack:
         attack.last()
 
 
-@pytest.mark.release
-def test_many_large_commands_at_once(node: RunningNode, attack: Attack) -> None:
+def test_many_large_commands_at_once(node: RunningNode, attack: Attack, is_full_run: bool) -> None:
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
     with attack:
-        concurrently(60, lambda: send(node.redis_port, command))
+        concurrently(60 if is_full_run else 20, lambda: send(node.redis_port, command))
 
 
-@pytest.mark.release
 def test_large_commands_wait_for_a_peer_that_hangs(nodes: list[RunningNode], attack: Attack) -> None:
     """The messages for the peer must not pile up meanwhile."""
     command = encode("MSET", *(word for key in names("page", 10) for word in (key, b"v" * 10**6)))
@@ -130,14 +127,13 @@ def test_many_open_transactions(node: RunningNode, attack: Attack) -> None:
 @pytest.mark.parametrize(
     ("word", "commands"), [("ab", 3900), pytest.param("", 18_000, marks=pytest.mark.release)], ids=["short", "empty"]
 )
-@pytest.mark.release
 def test_open_transaction_of_tiny_arguments(node: RunningNode, attack: Attack, word: str, commands: int) -> None:
     with attack, ExitStack() as stack:
         hold(stack, node, encode("MULTI") + encode("MGET", *[word] * 990) * commands, 1 + commands)
         attack.last()
 
 
-@pytest.mark.release
+@pytest.mark.release  # a larger size: the unit tests set a small limit
 def test_many_subscriptions(node: RunningNode, attack: Attack) -> None:
     with attack, ExitStack() as stack:
         for client in range(4):
@@ -201,7 +197,6 @@ def test_numsub_of_many_channels_is_answered_or_refused_quickly(nodes: list[Runn
         assert_below(node_cpu_seconds(nodes[0]) - before, 2 * baseline_cpu_seconds(), "CPU seconds")
 
 
-@pytest.mark.release
 def test_unsubscribing_costs_about_as_much_as_subscribing(node: RunningNode, attack: Attack) -> None:
     channels = names("room", 15_000)
 

@@ -15,7 +15,6 @@ from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.serving import Redis, serving
 
 
-@pytest.mark.ordinary_cases("alone-Memcached", "with a peer-Redis")
 @pytest.mark.parametrize("port", [Redis, Memcached])
 @pytest.mark.parametrize("confirm", [None, lambda _: None], ids=["alone", "with a peer"])
 def test_pipeline_is_answered_although_the_client_sends_all_before_it_reads(port: type, confirm) -> None:

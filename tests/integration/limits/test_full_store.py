@@ -61,10 +61,9 @@ def test_refused_entries_are_accepted_once_there_is_space() -> None:
             assert [small.get(f"k{number}") is not None for number in range(15)] == [False] * 6 + [True] * 9
 
 
-@pytest.mark.release
-def test_flood_of_tombstones_takes_bounded_memory() -> None:
+def test_flood_of_tombstones_takes_bounded_memory(is_full_run: bool) -> None:
     """The limit is one entry for each 64 bytes, and 1.5 times that with tombstones. Each takes 308 bytes of memory."""
-    limit, flood = 100_000, 520_000
+    limit, flood = (100_000, 520_000) if is_full_run else (25_000, 160_000)
     expected = 25 + round(1.5 * limit * 308 / 2**20)
     started = time.monotonic()
     with RunningNode(f"--max-store-bytes={64 * limit}") as node:

@@ -93,7 +93,6 @@ def assert_peaks_within_promise(nodes, idle_bytes):
         assert_below((peak_memory(node.process.pid) - idle_bytes) / MIB - 8 * KEYS, 128, "MiB besides the entries")
 
 
-@pytest.mark.release
 def test_clients_of_all_ports_then_a_bootstrap_and_a_copy_of_the_map(is_full_run):
     with cluster([FLAGS] * 3, fast_gossip=False) as nodes:
         idle_bytes = resident(nodes[0].process.pid)

@@ -20,7 +20,6 @@ pytestmark = pytest.mark.cpu
 STORED = 45_000
 
 
-@pytest.mark.release
 def test_key_churn_allocates_no_large_blocks() -> None:
     """Allocators rarely give large blocks back to the system."""
     table = make_store().table
@@ -46,7 +45,6 @@ def test_key_churn_allocates_no_large_blocks() -> None:
     assert_below(most - before, 1.5 * 2**20, "bytes of growth of the peak memory")
 
 
-@pytest.mark.release
 def test_dropped_tombstones_free_their_memory() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall, limits=StoreLimits(tombstone_micros=10 * MICROS))

@@ -26,7 +26,6 @@ REQUESTS = {
 }
 
 
-@pytest.mark.ordinary_cases("touches of a large value", "messages that ask for a large value")
 @pytest.mark.parametrize(("port", "raw"), REQUESTS.values(), ids=REQUESTS.keys())
 def test_other_clients_are_served_meanwhile(
     node: RunningNode, attack: Callable[..., Attack], port: Port, raw: bytes
@@ -41,20 +40,22 @@ def test_other_clients_are_served_meanwhile(
         assert not port.refusal.search(answer)
 
 
-@pytest.mark.release
-def test_flags_are_read_again_by_a_hundred_providers(node: RunningNode, attack: Callable[..., Attack]) -> None:
+def test_flags_are_read_again_by_many_providers(
+    node: RunningNode, attack: Callable[..., Attack], is_full_run: bool
+) -> None:
     """Each provider in a browser does so after a change. The limit is 10,000 flags."""
     send(node.client_port, FLAGS.write(b"large", b"on") + b"".join(FLAGS.write(b"%d" % n, b"on") for n in range(9998)))
     with attack(FLAGS):
-        for answer in concurrently(100, partial(send, node.client_port, FLAGS.ask([b"all", b"flags"]))):
+        for answer in concurrently(
+            100 if is_full_run else 20, partial(send, node.client_port, FLAGS.ask([b"all", b"flags"]))
+        ):
             assert answer.startswith(b"HTTP/1.1 200 ")
             assert answer.count(b'"value": true') == 9999
 
 
-@pytest.mark.release
-def test_cache_is_flushed_at_half_a_million_values_a_second() -> None:
+def test_cache_is_flushed_at_half_a_million_values_a_second(is_full_run: bool) -> None:
     """Clients often wait for a second or two. Processor time counts, because the machine may be busy."""
-    count = 500_000
+    count = 500_000 if is_full_run else 100_000
     with RunningNode("--memcached-port=0") as node:
         value = Entry(messages.now(), 1, b"1", encode_attributes(flags=0))
         for first in range(0, count, 20_000):

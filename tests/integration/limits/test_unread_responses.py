@@ -19,20 +19,18 @@ def get(target: str) -> bytes:
     return f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
 
 
-@pytest.mark.release
-def test_requests_for_many_tiny_entries(node: RunningNode, attack: Callable[..., Attack]) -> None:
+def test_requests_for_many_tiny_entries(node: RunningNode, attack: Callable[..., Attack], is_full_run: bool) -> None:
     """As JSON an entry takes 30 times its size, and while it is encoded 100 times."""
     for first in range(0, 10_000, 1000):
         items = {f"t{number:x}": {"value": ""} for number in range(first, first + 1000)}
         assert requests.post(f"{node.url}/map", json=items, timeout=TIMEOUT_SECONDS).status_code == 200
     with attack(max_mib=100), ExitStack() as stack:
-        for _ in range(80):
+        for _ in range(80 if is_full_run else 25):
             UnreadingClient(stack, node.client_port, get("/keys?values=1&limit=10000&prefix=t"))
         normal = requests.get(f"{node.url}/keys?values=1&limit=10000&prefix=t", timeout=TIMEOUT_SECONDS)
         assert normal.status_code in (200, 503), "it waits for memory behind the others"
 
 
-@pytest.mark.release
 def test_requests_for_long_keys(node: RunningNode, attack: Callable[..., Attack]) -> None:
     for first in (10, 40):
         items = {f"long {number}{'k' * 65_000}": {"value": ""} for number in range(first, first + 30)}
@@ -45,7 +43,6 @@ def test_requests_for_long_keys(node: RunningNode, attack: Callable[..., Attack]
     assert [len(key) for key in listed] == [65_007] * 10
 
 
-@pytest.mark.release
 def test_watchers_that_each_read_another_event_slowly(node: RunningNode, attack: Callable[..., Attack]) -> None:
     """A value of 1 MiB takes 6 MiB as JSON."""
     with attack(), ExitStack() as stack:

@@ -3,7 +3,6 @@
 import itertools
 import random
 
-import pytest
 import requests
 
 from gossip.config.settings import load_settings
@@ -29,7 +28,6 @@ def test_peers_accept_the_highest_limit_that_can_be_set():
     assert load_settings({}, {"MAX_VALUE_BYTES": "16Mi"}).max_value_bytes == StoreLimits().peer_value_bytes
 
 
-@pytest.mark.release
 def test_rollouts_raise_and_lower_the_limit_without_a_stale_value(is_full_run):
     keys = [f"options-{number}" for number in range(10 if is_full_run else 1)]
     shared = ["--max-store-bytes=256Mi", "--bootstrap-policy=strict", "--redis-port=0"]
