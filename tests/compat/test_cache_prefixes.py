@@ -27,9 +27,13 @@ def pipeline(node, commands):
         return {reply for at in range(0, len(commands), 500) for reply in client.pipeline(commands[at : at + 500])}
 
 
-@pytest.mark.ordinary_cases("2Mi-200-40000")
 @pytest.mark.parametrize(
-    ("size", "pages", "page_bytes"), [("2Mi", 200, 40_000), ("64Mi", 1400, 40_000), ("2Mi", 30_000, 100)]
+    ("size", "pages", "page_bytes"),
+    [
+        ("2Mi", 200, 40_000),
+        pytest.param("64Mi", 1400, 40_000, marks=pytest.mark.release),
+        pytest.param("2Mi", 30_000, 100, marks=pytest.mark.release),
+    ],
 )
 def test_idle_sessions_outlast_a_flood_of_fills_at_each_pod(flags, size, pages, page_bytes):
     def crawl(node):
@@ -69,12 +73,11 @@ def misfits(node):
     }
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("version", "setting"),
     [
-        pytest.param("0.9.0", ALLKEYS, id="0.9.0-allkeys-lru"),
-        ("0.9.0", "--eviction-policy=volatile-lru"),
+        pytest.param("0.9.0", ALLKEYS, id="0.9.0-allkeys-lru", marks=pytest.mark.release),
+        pytest.param("0.9.0", "--eviction-policy=volatile-lru", marks=pytest.mark.release),
         ("this", "--cache-prefixes="),
         ("this", "--cache-prefixes=user/"),
     ],

@@ -13,8 +13,10 @@ from tests.support.releases import check_out
 MEMBERS = [b"\xf6", b"-inf", b"ann", b"0.5", b"bob", b"1798532902622"]
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("release", ["0.6.0", "0.7.0", "0.8.0"])
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param("0.6.0", marks=pytest.mark.release), pytest.param("0.7.0", marks=pytest.mark.release), "0.8.0"],
+)
 def test_sorted_set_survives_a_rollback_and_a_second_upgrade(
     release: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -30,7 +30,6 @@ def pods(packages: Path) -> Iterator[Pods]:
         yield PodsWithApplications(stack, packages)
 
 
-@pytest.mark.ordinary_cases("Express")
 @pytest.mark.parametrize("framework", PROGRAMS)
 def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, framework: str) -> None:
     urls = pods.urls[framework]

@@ -9,7 +9,6 @@ from tests.support.hostile.attack import memory_mib
 from tests.support.nodes import RunningNode
 
 
-@pytest.mark.ordinary_cases("200-get large", "200-mg large v")
 @pytest.mark.parametrize(
     ("clients", "command"),
     [

@@ -26,7 +26,6 @@ def document(node: RunningNode, tmp_path: Path) -> Path:
     return path
 
 
-@pytest.mark.release
 def test_openapi_python_client(
     node: RunningNode, document: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,7 +70,6 @@ def compiled(node: RunningNode, packages: Path) -> Path:
     return packages / "out"
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("name", ["openapi-fetch", "hey-api"])
 def test_typescript_client(name: str, node: RunningNode, compiled: Path) -> None:
     execute(program("node"), str(compiled / f"{name}.js"), node.url)

@@ -124,7 +124,6 @@ def test_change_in_another_pod_arrives(pods: Pods, evaluate: Evaluate) -> None:
     wait_until(lambda: evaluate("Boolean", "dark-mode", True) == [False, None])
 
 
-@pytest.mark.ordinary_cases("python")
 def test_only_web_pages_keep_values_while_the_sidecar_restarts(
     pods: Pods, evaluate: Evaluate, request: pytest.FixtureRequest
 ) -> None:

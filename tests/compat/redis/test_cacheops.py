@@ -40,7 +40,6 @@ def running_pods(servers: Servers, folder: Path, **settings: object) -> Iterator
         yield pods
 
 
-@pytest.mark.ordinary_cases("True")
 @pytest.mark.parametrize("is_inside_out", [False, True])
 def test_filter_on_null_is_cached_and_invalidated(servers: Servers, tmp_path: Path, is_inside_out: bool) -> None:
     with running_pods(servers, tmp_path, CACHEOPS_INSIDEOUT=is_inside_out) as pods:
@@ -53,7 +52,6 @@ def test_filter_on_null_is_cached_and_invalidated(servers: Servers, tmp_path: Pa
         assert [pod("not_deleted") for pod in pods] == [["c"]] * 3
 
 
-@pytest.mark.release
 def test_one_write_invalidates_many_cached_queries(servers: Servers, tmp_path: Path, is_full_run: bool) -> None:
     count = 8000 if is_full_run else 1100
     with running_pods(servers, tmp_path) as pods, connected(servers.ports[2]) as client:

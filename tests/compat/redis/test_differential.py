@@ -77,7 +77,6 @@ def sequence_count(full_count: int, is_full_run: bool) -> int:
     return full_count if is_full_run else math.ceil(full_count / 3)
 
 
-@pytest.mark.ordinary_cases("mixed", "collections", "sorted_sets", "counters", "packets", "oversized")
 @pytest.mark.parametrize("kind", KINDS)
 def test_sequences_give_the_replies_and_the_state_of_redis(
     servers: Servers, reference: Servers, kind: str, is_full_run: bool
@@ -128,7 +127,7 @@ def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Serv
         pytest.fail(f"DIFFERENTIAL_SEED={seed} DIFFERENTIAL_SCALE=0\n{describe(steps)}\n{difference}", pytrace=False)
 
 
-@pytest.mark.ordinary_cases("absent", "text_with_ttl")
+@pytest.mark.ordinary_cases("absent", "text_with_ttl", "counter")
 @pytest.mark.parametrize("setup", SETUPS)
 def test_race_ends_as_one_order_does_in_redis(
     plain_servers: Servers, gate: Gate, reference: Servers, setup: str

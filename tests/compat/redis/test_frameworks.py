@@ -41,7 +41,6 @@ def pods() -> Iterator[Pods]:
     pods.kill()
 
 
-@pytest.mark.ordinary_cases("Django", "PHP")
 @pytest.mark.parametrize("framework", WITH_SESSIONS)
 def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, packages: Path, framework: str) -> None:
     with ExitStack() as stack:
@@ -54,7 +53,6 @@ def test_users_stay_logged_in_while_sidecars_restart(pods: Pods, packages: Path,
             assert [user(url, cookies) for url in urls] == ["ann", "ann"]
 
 
-@pytest.mark.ordinary_cases("Flask")
 @pytest.mark.parametrize("framework", ["Django", "Flask", "Express"])
 def test_requests_wait_for_a_killed_sidecar(pods: Pods, packages: Path, framework: str) -> None:
     with ExitStack() as stack:
@@ -105,7 +103,6 @@ CRAWLED = {
 }
 
 
-@pytest.mark.ordinary_cases("Django")
 @pytest.mark.parametrize("framework", CRAWLED)
 def test_idle_user_stays_logged_in_while_the_cache_turns_over(framework: str) -> None:
     with small_node(framework) as node:
@@ -266,7 +263,7 @@ CACHES = {{
 """
 
 
-@pytest.mark.release
+@pytest.mark.release  # Django's suite sleeps for fixed times, so it depends on the machine's speed
 def test_cache_and_session_tests_of_django_pass(node: RunningNode, tmp_path: Path) -> None:
     labels = ["cache.tests.RedisCacheTests", "sessions_tests.tests.CacheSessionTests"]
     assert run_django_tests(tmp_path, DJANGO_SETTINGS.format(port=node.redis_port), *labels) > 80

@@ -69,7 +69,6 @@ def write_each_kind(port):
             client.set("far", "x", px=2**60)
 
 
-@pytest.mark.ordinary_cases("volatile-lru")
 @pytest.mark.parametrize("policy", ["volatile-lru", "allkeys-lru"])
 def test_imported_keys_equal_those_that_a_redis_client_writes(source, port, url, policy):
     flags = ("--redis-port=0", f"--eviction-policy={policy}")

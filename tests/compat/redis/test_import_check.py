@@ -110,7 +110,6 @@ def test_cache_without_ttls_needs_the_eviction_policy(source, policy, outcome):
     assert source.check(EVICTION_POLICY="allkeys-lru") == FITS
 
 
-@pytest.mark.release
 def test_lasting_data_a_large_set_a_lost_primary_and_an_unknown_option_are_named(source):
     log_in_users(source[0], 1000)
     source[0].incr("invoice"), source[0].sadd("online", *range(100_001)), source[0].expire("online", 600)
@@ -151,7 +150,6 @@ def test_large_values_and_a_small_map_fit_with_the_advised_settings(source):
     assert source.check(MAX_VALUE_BYTES="16Mi") == (1, "does not fit, because of: values")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("policy", "prefixes"), [("volatile-lru", ""), ("allkeys-lru", ""), ("volatile-lru", "db12:,h")]
 )
@@ -177,9 +175,8 @@ def test_size_is_what_a_node_holds_after_the_import(source, policy, prefixes):
     assert f"size: {held:,} bytes in 600 keys" in source.report
 
 
-@pytest.mark.release
-def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_size(source):
-    sessions, store_bytes, advised = 250_000, "64Mi", "128Mi"
+def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_size(source, is_full_run):
+    sessions, store_bytes, advised = (250_000, "64Mi", "128Mi") if is_full_run else (1000, "256Ki", "64Mi")
     log_in_users(source[0], sessions)
     source[0].config_resetstat(), log_in_users(source[0], 1)  # the bulk load says nothing about the rate of writes
     advice = f"does not fit with these settings; it fits with MAX_STORE_BYTES={advised}"

@@ -7,7 +7,6 @@ import sys
 from contextlib import ExitStack
 from types import SimpleNamespace
 
-import pytest
 from redis import Redis
 
 from tests.compat.applications import log_in, user
@@ -24,7 +23,6 @@ REPORT, IMPORT = examples_of("use/moving-from-redis")
 (GOING_BACK,) = re.findall(r"^```python\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
 
 
-@pytest.mark.release
 def test_users_stay_logged_in_on_the_way_from_redis_and_back(tmp_path) -> None:
     with ExitStack() as stack:
         port = stack.enter_context(redis_server())

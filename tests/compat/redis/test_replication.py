@@ -42,7 +42,6 @@ def test_message_arrives_after_the_write_before_it(nodes, subscription, keys, si
         writing.join()
 
 
-@pytest.mark.release
 def test_messages_survive_a_bulk_load_and_its_flush(nodes, subscription, is_full_run):
     def load_and_flush():
         loader = client_of(nodes[0])
@@ -60,7 +59,6 @@ def test_messages_survive_a_bulk_load_and_its_flush(nodes, subscription, is_full
     assert [int(subscription()) for _ in range(published)] == [*range(published)]
 
 
-@pytest.mark.ordinary_cases("True")
 @pytest.mark.parametrize("is_pipeline", [False, True])
 def test_each_entry_travels_to_each_peer_once(is_pipeline):
     with cluster([["--redis-port=0", "--gossip-interval=3600"]] * 3, in_sync=False, fast_gossip=False) as nodes:

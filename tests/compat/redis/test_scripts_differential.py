@@ -237,7 +237,6 @@ def test_generated_results_are_converted_alike(
     assert_same(servers, reference, scripts(lines), protocol)
 
 
-@pytest.mark.release
 def test_large_arguments_have_the_same_outcome(servers: Servers, reference: Servers) -> None:
     rows = [{"id": number, "name": f"é/{number}", "tags": ["a", None], "x": number / 7} for number in range(12_500)]
     megabyte = json.dumps(rows)

@@ -106,18 +106,18 @@ def test_counter_on_an_expired_key_starts_at_one_and_expires(pods: list[redis.Re
     assert all(500 < pod.ttl(key) <= 600 for pod in pods)
 
 
-@pytest.mark.release
-def test_increments_add_up_beside_an_unchanged_expiry(pods: list[redis.Redis]) -> None:
+def test_increments_add_up_beside_an_unchanged_expiry(pods: list[redis.Redis], is_full_run: bool) -> None:
+    rounds, total = (200, b"601") if is_full_run else (40, b"121")
     until = int(time.time()) + 600
 
     def hit(pod: redis.Redis) -> None:
-        for _ in range(200):
+        for _ in range(rounds):
             pod.pipeline(transaction=False).incr("hits").expireat("hits", until).execute()
 
     pods[0].pipeline().incr("hits").expireat("hits", until).execute()
     with ThreadPoolExecutor() as threads:
         [*threads.map(hit, pods)]
-    assert [(pod.get("hits"), pod.expiretime("hits")) for pod in pods] == [(b"601", until)] * 3
+    assert [(pod.get("hits"), pod.expiretime("hits")) for pod in pods] == [(total, until)] * 3
 
 
 def test_renewed_counter_keeps_its_count_until_it_expires(pods: list[redis.Redis]) -> None:
@@ -278,8 +278,7 @@ def test_exec_fails_if_another_pod_has_written_a_watched_key(
 # Backpressure
 
 
-@pytest.mark.ordinary_cases("150-100000")
-@pytest.mark.parametrize(("pairs", "size"), [(150, 100_000), (20_000, 1000)])
+@pytest.mark.parametrize(("pairs", "size"), [(150, 100_000), pytest.param(20_000, 1000, marks=pytest.mark.release)])
 def test_large_pipeline_runs_once_and_is_answered(pods: list[redis.Redis], pairs: int, size: int) -> None:
     pipeline, value = pods[0].pipeline(transaction=False).incr("runs"), b"v" * size
     for _ in range(pairs):
@@ -289,7 +288,6 @@ def test_large_pipeline_runs_once_and_is_answered(pods: list[redis.Redis], pairs
     assert [pod.get("runs") for pod in pods] == [b"1"] * 3
 
 
-@pytest.mark.release
 def test_client_gets_60_mib_of_replies_that_it_reads_late(servers: Servers, pods: list[redis.Redis]) -> None:
     value = b"v" * MIB
     with connected(servers.ports[0]) as client:
@@ -298,7 +296,6 @@ def test_client_gets_60_mib_of_replies_that_it_reads_late(servers: Servers, pods
         assert sum((client.read(), client.read()) == ("+OK", value) for _ in range(60)) == 60
 
 
-@pytest.mark.release
 def test_commands_past_the_backlog_limit_get_errors_and_do_not_run(
     nodes: list[RunningNode], pods: list[redis.Redis]
 ) -> None:
@@ -348,7 +345,6 @@ def test_burst_of_messages_reaches_all_pods(servers: Servers, pods: list[redis.R
         assert [numbers.result() for numbers in received] == [[*range(100)]] * 3
 
 
-@pytest.mark.release
 def test_paused_subscriber_gets_5_mb_of_messages_later(servers: Servers, pods: list[redis.Redis]) -> None:
     with ExitStack() as stack:
         subscribers = [subscribe(stack, port) for port in servers.ports[:2]]
@@ -394,8 +390,8 @@ def reader(request: pytest.FixtureRequest, protocol: str) -> Iterator[Callable[[
     ("write", "protocol"),
     [
         (write_in_transaction, "http"),
-        pytest.param(write_in_transaction, "redis", marks=pytest.mark.release),
-        pytest.param(write_with_mset, "memcached", marks=pytest.mark.release),
+        (write_in_transaction, "redis"),
+        (write_with_mset, "memcached"),
     ],
 )
 def test_readers_in_the_same_pod_never_see_half_of_a_write(

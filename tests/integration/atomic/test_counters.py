@@ -31,7 +31,6 @@ def test_new_counter_with_a_ttl_is_never_read_as_zero(is_transaction, is_full_ru
             assert seen <= {None, b"5"}
 
 
-@pytest.mark.release
 def test_rollout_of_a_map_that_counters_fill_by_over_half_keeps_the_sessions(is_full_run):
     kibibytes, counters, session_count = (1024, 3000, 300) if is_full_run else (256, 750, 75)
 

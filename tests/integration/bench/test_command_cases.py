@@ -13,7 +13,6 @@ def test_each_command_has_a_case_or_a_reason_for_none():
     assert sorted([*measured, *command_cases.WITHOUT_CASE]) == sorted(map(bytes.decode, COMMANDS))
 
 
-@pytest.mark.release
 @needs_lupa
 def test_each_case_can_be_repeated_without_an_error():
     with servers.cluster(1) as cluster:

@@ -31,7 +31,6 @@ def test_unknown_row_is_refused(capsys):
     assert "no row contains 'delete'; the rows are:\nan idle node" in capsys.readouterr().err
 
 
-@pytest.mark.release
 def test_watchers_count_only_the_written_value(monkeypatch):
     async def measure():
         async with gossipcar.running("Gossipcar", ROOT) as system:

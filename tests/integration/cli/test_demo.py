@@ -138,7 +138,6 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         assert (demo.process.stderr.read(), demo.nodes_up()) == ("", [])
 
 
-@pytest.mark.ordinary_cases("2")
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_signal_ends_the_demo_and_its_nodes(number: signal.Signals) -> None:
     with running_demo(stdin=subprocess.DEVNULL) as demo:
@@ -159,7 +158,6 @@ def test_demo_ends_after_some_seconds() -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
-@pytest.mark.release
 def test_terminal_shows_a_table_in_place_and_keeps_typed_text() -> None:
     with on_a_screen([*COMMAND, "demo", "--nodes=2"], {**ENVIRON, "COLUMNS": "80"}) as screen:
         screen.wait_for("^node  HTTP and status page +Redis port  state +keys  last write  greeting$")

@@ -63,7 +63,7 @@ def test_healthy_cluster_has_only_ok_findings(pair: list[RunningNode]) -> None:
     assert re.fullmatch(rf"ok .*: a node of this cluster; {timing}", line)
 
 
-@pytest.mark.parametrize("security", ["secret", pytest.param("TLS", marks=pytest.mark.release)])
+@pytest.mark.parametrize("security", ["secret", "TLS"])
 def test_doctor_names_the_peer_with_other_settings_and_a_wait_for_too_many(security: str, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     authority.issue()
@@ -488,7 +488,6 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.release
 def test_sample_of_many_peers_is_checked() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers={','.join(f'127.0.0.{host}:{port}' for host in range(1, 211))}")

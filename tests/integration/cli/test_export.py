@@ -113,7 +113,6 @@ def test_counters_go_on_counting_in_all_pods_and_a_second_import_does_not_double
         assert {redis_at(pod).pexpiretime("visits") for pod in pods} == {redis_at(source).pexpiretime("visits")}
 
 
-@pytest.mark.release
 def test_new_sessions_survive_in_the_copy_of_a_full_map_and_flushdb_empties_it():
     flags = ("--redis-port=0", "--max-store-bytes=256Ki")
     with RunningNode(*flags) as source, RunningNode(*flags) as target:

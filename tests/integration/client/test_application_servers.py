@@ -44,7 +44,6 @@ def serving(command: str, node: RunningNode) -> Iterator[str]:
             process.wait(60)
 
 
-@pytest.mark.ordinary_cases("uwsgi")
 @pytest.mark.parametrize("command", [GUNICORN, UWSGI], ids=["gunicorn", "uwsgi"])
 def test_workers_of_a_preloaded_application_give_right_answers(command: str, is_full_run: bool) -> None:
     turns = 100 if is_full_run else 10

@@ -54,7 +54,6 @@ def test_private_node_is_the_named_tuple_of_url_and_client() -> None:
         assert node._replace(url="other")._asdict() == {"url": "other", "client": node.client}
 
 
-@pytest.mark.release
 def test_fixtures_keep_an_applications_tests_away_from_the_developers_node(tmp_path: Path) -> None:
     token = tmp_path / "token"
     token.write_text("open-sesame-0123456789")

@@ -70,7 +70,6 @@ def test_all_records_are_found_whether_they_fit_into_a_datagram_or_not(
     assert is_truncated(server, tcp=False) == needs_tcp
 
 
-@pytest.mark.release
 def test_as_many_records_are_found_as_fit_into_64_kib(server: Dnsmasq) -> None:
     found = peers_of_many(server, ipv4(5_000))
     assert is_truncated(server, tcp=True)

@@ -53,7 +53,6 @@ def assert_no_problems(nodes: list[RunningNode]) -> None:
         assert node.stats()["nPeerFaults"] == "0" or TIMEOUT.search(node.log)
 
 
-@pytest.mark.release
 def test_only_a_crash_is_a_problem(deployment: Deployment) -> None:
     nodes = [*map(deployment.start, range(3))]
     assert_no_problems(nodes)

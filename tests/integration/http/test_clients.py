@@ -106,7 +106,6 @@ public class Client {
 """
 
 
-@pytest.mark.release
 def test_http_client_of_java(node: RunningNode, tmp_path: Path) -> None:
     source = tmp_path / "Client.java"
     source.write_text(JAVA)

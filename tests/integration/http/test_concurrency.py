@@ -50,7 +50,6 @@ def test_one_of_several_conditional_writes_wins(pod: RunningNode, wait: str | No
             assert [value for value in taken if value] == [b"prize"]
 
 
-@pytest.mark.release
 def test_watchers_hold_no_threads(pod: RunningNode) -> None:
     threads = Path(f"/proc/{pod.process.pid}/task")
     with ExitStack() as stack:

@@ -88,7 +88,7 @@ STREAMS = ("watch", "watchFlags", "subscribe")
 """The IDs of the operations that send events. Their schema is that of the stream; Schemathesis applies it to events."""
 
 
-@pytest.mark.release
+@pytest.mark.release  # a fuzzer, which takes over a minute of CPU even with two inputs
 @pytest.mark.early
 def test_responses_match_the_document(node: RunningNode, tmp_path: Path) -> None:
     (tmp_path / "schemathesis.toml").write_text(CONFIG)

@@ -13,7 +13,7 @@ def is_allowed(node: RunningNode, key: str, cost: int = 1) -> bool:
     return requests.post(target, timeout=5).status_code == 200
 
 
-@pytest.mark.release
+@pytest.mark.alone
 def test_nodes_share_a_limit_under_ten_times_the_load() -> None:
     with cluster([[]] * 3) as nodes:
         clients = [Client(node) for node in nodes]

@@ -52,7 +52,6 @@ def test_idle_connection_makes_room_for_another(caplog: pytest.LogCaptureFixture
     assert "there are too many" in caplog.text
 
 
-@pytest.mark.release
 def test_commands_without_answers_are_logged_while_the_client_goes_on(caplog: pytest.LogCaptureFixture) -> None:
     """Otherwise, a bulk load would take more and more memory."""
     caplog.set_level(logging.INFO, "gossipcar.access")

@@ -57,8 +57,7 @@ def doctor_at(node: RunningNode, *flags: str) -> DoctorReport:
     return doctor(f"--client-port={node.client_port}", f"--peer-port={node.peer_port}", *flags)
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("scale", [1, 10])
+@pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.release)])
 def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: Path) -> None:
     key, field = "index:queue:7f3a9c0d5e1b4862", b"x" * 9_950 * scale
     with (
@@ -85,8 +84,7 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
         assert doctor_at(nodes[0]).about("limits") == []
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("scale", [1, 10])
+@pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.release)])
 def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: int, tmp_path: Path) -> None:
     """The sessions take 30 % of the map, and the pages 45 %, then 55 %, then 75 %."""
     size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380
@@ -174,7 +172,6 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
         assert_alerts(tmp_path, empty, samples([node]), {"GossipcarWritesRefused": 1})
 
 
-@pytest.mark.release
 def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tmp_path: Path) -> None:
     """The old sessions take 90 % of the map, which is too much to protect, and then under 50 %."""
     flags = "--redis-port=0", "--max-store-bytes=1M", "--cache-prefixes=page:"

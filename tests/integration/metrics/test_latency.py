@@ -9,8 +9,6 @@ import socket
 import time
 from contextlib import ExitStack
 
-import pytest
-
 from tests.integration.metrics.scraping import scrape
 from tests.support.cluster import cluster, peers_flag
 from tests.support.gate import Gate
@@ -88,7 +86,6 @@ class Measurement:
         assert waiting * HOLD_SECONDS <= seconds <= measured, path
 
 
-@pytest.mark.release
 def test_histograms_have_the_latency_that_clients_see() -> None:
     with Gate() as gate, cluster([FLAGS, FLAGS], gate=gate) as nodes, ExitStack() as stack:
         for protocol, read in READS.items():

@@ -55,7 +55,7 @@ def garbage(nodes: list[RunningNode]) -> list[str]:
     return [name for node in nodes for name in node.process.stdout.readline().split()]
 
 
-@pytest.mark.ordinary_cases("alone-in scripts", "waiting-singly", "not waiting-pipelined")
+@pytest.mark.ordinary_cases("alone-in scripts", "waiting-singly", "not waiting-pipelined", "alone-in transactions")
 @pytest.mark.parametrize("way", ["singly", "pipelined", "in transactions", "in scripts"])
 def test_redis_commands(nodes: list[RunningNode], way: str) -> None:
     for dialogue in DIALOGUES:  # they have each command

@@ -101,7 +101,6 @@ def test_node_starts_serves_syncs_and_stops(pipe: FullPipe) -> None:
         assert peer.get("a") == b"a=1\n"
 
 
-@pytest.mark.release
 def test_lines_are_dropped_and_counted_until_the_log_is_read_again(pipe: FullPipe) -> None:
     with running(subprocess.DEVNULL, pipe.writer, "--access-log=on") as node:
         sent = 0

@@ -193,7 +193,7 @@ def test_fifty_peers_fit_into_the_picture(browser: Browser, node: FakeNode) -> N
     assert all(picture["left"] <= mark["left"] and mark["right"] <= picture["right"] for mark in marks)
 
 
-@pytest.mark.release
+@pytest.mark.ordinary_cases("360-False-3", "1280-True-0")
 @pytest.mark.parametrize("peers", [0, 3, 50])
 @pytest.mark.parametrize(("width", "dark"), [(360, False), (1280, True)])
 def test_page_is_accessible(browser: Browser, node: FakeNode, peers: int, width: int, dark: bool) -> None:
@@ -251,7 +251,6 @@ def test_page_works_with_the_keyboard_alone(browser: Browser, node: FakeNode) ->
     assert browser.texts("#change-rows li") == [], "changes are paused"
 
 
-@pytest.mark.release
 def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNode) -> None:
     def rates() -> list[str]:
         return browser.texts(".spark b")
@@ -305,7 +304,6 @@ def background_writes(node: FakeNode, per_second: int) -> Iterator[None]:
         writer.join()
 
 
-@pytest.mark.release
 def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Browser, node: FakeNode) -> None:
     def change_count() -> int:
         (state,) = browser.texts("#changes-state")

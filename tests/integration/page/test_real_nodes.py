@@ -68,7 +68,6 @@ def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes:
     assert browser.console() == []
 
 
-@pytest.mark.release
 def test_ttl_counts_down_by_the_nodes_clock(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
@@ -111,7 +110,6 @@ def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[Runn
     requests.delete(f"{nodes[1].url}/map?k=river&k=sea", timeout=5)
 
 
-@pytest.mark.release
 def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes: list[RunningNode]) -> None:
     node = nodes[3]
     browser.open(node.url)
@@ -131,7 +129,6 @@ def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes
     assert browser.console() == []
 
 
-@pytest.mark.release
 def test_keys_are_listed_when_the_watcher_limit_is_reached(browser: Browser, nodes: list[RunningNode]) -> None:
     node = nodes[2]
     with Watcher(node.url):
@@ -145,7 +142,6 @@ def test_keys_are_listed_when_the_watcher_limit_is_reached(browser: Browser, nod
     browser.wait_for_text("#changes-state", "no changes yet")
 
 
-@pytest.mark.release
 def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
     with RunningNode("--my-pod-name=first") as node:
         browser.open(node.url)
@@ -164,17 +160,17 @@ def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
         browser.wait(lambda: browser.texts("#change-rows .key")[:1] == ["after"], "the change")
 
 
-@pytest.mark.release
-def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
+def test_many_keys_are_paged_and_searched(browser: Browser, is_full_run: bool) -> None:
+    numbers = range(0 if is_full_run else 98_000, 100_000)
     with RunningNode() as node:
-        for first in range(0, 100_000, 1000):
+        for first in numbers[::1000]:
             put(node, {f"user/{number:05}": f"value {number}" for number in range(first, first + 1000)})
         browser.open(node.url)
         browser.wait_for_text("#found", "first 50 keys")
-        browser.wait(lambda: "100,000" in browser.texts(".facts dd"), "the number of entries")
+        browser.wait(lambda: f"{len(numbers):,}" in browser.texts(".facts dd"), "the number of entries")
         browser.element("#more").click()
         browser.wait_for_text("#found", "first 100 keys")
-        assert browser.texts("#key-rows .key") == [f"user/{number:05}" for number in range(100)]
+        assert browser.texts("#key-rows .key") == [f"user/{number:05}" for number in numbers[:100]]
         browser.element("#search").send_keys("user/9999")
         browser.wait_for_text("#found", "10 keys")
         assert browser.texts("#key-rows .value") == [f"value {number}" for number in range(99990, 100_000)]
@@ -185,7 +181,6 @@ def test_hundred_thousand_keys_are_paged_and_searched(browser: Browser) -> None:
         assert browser.console() == []
 
 
-@pytest.mark.release
 def test_killed_peer_keeps_its_name_and_when_it_was_last_seen(browser: Browser) -> None:
     with cluster([[f"--my-pod-name={name}", "--gossip-interval=0.1"] for name in ("first", "second")]) as (node, peer):
         wait_until(lambda: '"name": "second"' in requests.get(f"{node.url}/peers", timeout=10).text)

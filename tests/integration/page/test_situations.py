@@ -198,7 +198,7 @@ def eventually(check: Callable[[], None], seconds: float = 30) -> None:
             time.sleep(0.2)
 
 
-@pytest.mark.ordinary_cases("killed")
+@pytest.mark.ordinary_cases("killed", "healthy")
 @pytest.mark.parametrize("situation", SITUATIONS)
 def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: ExitStack, tmp_path: Path) -> None:
     happen, flags, truth = SITUATIONS[situation]

@@ -77,7 +77,6 @@ def test_new_keys_are_inserted_in_utf_8_order(browser: Browser, node: FakeNode) 
     assert shown_keys(browser) == ["a", "ab", "b", "é", "\uff5e", "\U0001f600"]
 
 
-@pytest.mark.release
 def test_paging_works_with_keys_too_long_for_a_query(browser: Browser, node: FakeNode) -> None:
     for number in range(60):
         node.store.put(b"%02d" % number + b"x" * 60_000, b"%d" % number)
@@ -91,7 +90,6 @@ def test_paging_works_with_keys_too_long_for_a_query(browser: Browser, node: Fak
     assert browser.console() == []
 
 
-@pytest.mark.ordinary_cases("binary")
 @pytest.mark.parametrize(
     ("value", "summary", "details"),
     [

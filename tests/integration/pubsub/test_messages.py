@@ -72,7 +72,6 @@ class Subscriber:
             self.received[name].append(int(number))
 
 
-@pytest.mark.ordinary_cases("True")
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_restarts_of_nodes(is_killed: bool) -> None:
     """A restart costs messages only at the node that restarts, and changes their order nowhere."""
@@ -127,7 +126,6 @@ def slow_subscriber(node: RunningNode, channel: str) -> socket.socket:
     return slow
 
 
-@pytest.mark.release
 def test_publishers_at_all_nodes_are_slowed_down_and_lose_nothing() -> None:
     """The nodes share 64 KiB for messages, and each sends the longest one between short ones."""
     lengths = [20_000, 65_517, 10]
@@ -230,12 +228,18 @@ def test_access_control_and_access_log(tmp_path: Path) -> None:
         wait_until(lambda: 'method=POST path=/publish query="channel=news" status=204' in node.log)
 
 
-@pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.4.0"])
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param("0.2.0", marks=pytest.mark.release),
+        pytest.param("0.3.0", marks=pytest.mark.release),
+        "0.4.0",
+    ],
+)
 def release(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Path:
     return check_out(request.param, tmp_path_factory)
 
 
-@pytest.mark.ordinary_cases("0.4.0")
 def test_node_of_an_earlier_release_passes_messages_on(release: Path) -> None:
     """Two new nodes know only the old one, whose clients see nothing of the messages."""
     ports = free_ports(3)

@@ -96,9 +96,9 @@ def test_script_deletes_a_tag_with_more_keys_than_a_reservation_holds(is_full_ru
 
 
 @pytest.fixture(scope="module")
-def full_map():
+def full_map(is_full_run):
     """Three nodes whose map is full of sessions, so that each write evicts some."""
-    sessions = 150_000
+    sessions = 150_000 if is_full_run else 15_000
     with cluster([["--redis-port=0", f"--max-store-bytes={sessions * 100}"]] * 3) as nodes:
         with connected(nodes[0].redis_port) as client:
             for first in range(0, sessions, 1000):
@@ -107,7 +107,6 @@ def full_map():
         yield nodes
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("script", [DELETE_BY_KEYS, DELETE_BY_SCAN], ids=["KEYS", "SCAN"])
 def test_script_deletes_by_prefix_in_a_full_map_while_another_node_writes_matching_keys(full_map, script):
     keys = [f"posts:{number}" for number in range(500)]

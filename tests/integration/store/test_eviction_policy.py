@@ -29,7 +29,6 @@ def flags(scale: int) -> list[str]:
     return ["--redis-port=0", "--memcached-port=0", f"--max-store-bytes={100 * scale}k"]
 
 
-@pytest.mark.release
 def test_ten_times_the_map_passes_through_without_ttls(scale: int) -> None:
     with cluster([[*flags(scale), ALLKEYS]] * 3) as nodes:
         assert nodes[0].put("flag", b"on") == 201
@@ -46,7 +45,6 @@ def test_ten_times_the_map_passes_through_without_ttls(scale: int) -> None:
         assert ask_each(nodes, "INCR", "n") == [1, 2, 3]
 
 
-@pytest.mark.release
 def test_rollout_makes_a_full_map_writable_and_its_undo_protects_the_values_again(scale: int) -> None:
     with cluster([flags(scale)] * 3) as nodes:
         assert nodes[0].put("flag", b"on") == 201

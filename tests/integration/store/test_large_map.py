@@ -12,7 +12,7 @@ from tests.support.probes import cpu_seconds, resident
 from tests.support.programs import program
 from tests.support.resp import Client, connected
 
-pytestmark = [pytest.mark.cpu, pytest.mark.release]
+pytestmark = pytest.mark.cpu
 
 SESSION_KEY = b"session:%032x"
 SESSION_VALUE = b"v" * (300 - len(SESSION_KEY % 0))
@@ -51,11 +51,11 @@ class Sessions:
 
 
 @pytest.fixture(scope="module")
-def sessions() -> Iterator[Sessions]:
+def sessions(is_full_run: bool) -> Iterator[Sessions]:
     with cluster([["--redis-port=0", "--max-store-bytes=512Mi"]] * 3, fast_gossip=False) as nodes:
         filled = Sessions(nodes)
         before = filled.grow_to(WARM_UP)
-        after = filled.grow_to(1_000_000)
+        after = filled.grow_to(1_000_000 if is_full_run else 100_000)
         filled.bytes_each = [(new - old) / (filled.count - WARM_UP) for old, new in zip(before, after, strict=True)]
         yield filled
 

@@ -41,10 +41,14 @@ def new_node(peers, flags, root=ROOT):
     )
 
 
-@pytest.mark.ordinary_cases("0.9.0-today-15", "today-0.9.0-30")
 @pytest.mark.parametrize(
     ("old_release", "new_release", "values"),
-    [("today", "today", 15), ("0.9.0", "today", 15), ("0.9.0", "today", 30), ("today", "0.9.0", 30)],
+    [
+        ("today", "today", 15),
+        ("0.9.0", "today", 15),
+        pytest.param("0.9.0", "today", 30, marks=pytest.mark.release),
+        ("today", "0.9.0", 30),
+    ],
 )
 def test_stalled_node_evicts_no_session(flags, code, old_release, new_release, values):
     with cluster([flags] * 2, root=code(old_release)) as old:
@@ -63,8 +67,10 @@ def test_stalled_node_evicts_no_session(flags, code, old_release, new_release, v
                 assert count_at([*old, new], "session") == [30, 30, 30]
 
 
-@pytest.mark.ordinary_cases("today")
-@pytest.mark.parametrize("old_release", ["today", "0.9.0", "0.6.0"])
+@pytest.mark.parametrize(
+    "old_release",
+    ["today", pytest.param("0.9.0", marks=pytest.mark.release), pytest.param("0.6.0", marks=pytest.mark.release)],
+)
 def test_node_starts_if_only_evictable_values_do_not_fit(flags, code, old_release):
     with cluster([flags] * 2, root=code(old_release)) as old:
         write(old[0], "large", 5, VALUE)
@@ -76,8 +82,7 @@ def test_node_starts_if_only_evictable_values_do_not_fit(flags, code, old_releas
             wait_until(lambda: count_at([*old, new], "page") == [5, 5, 5])
 
 
-@pytest.mark.ordinary_cases("today")
-@pytest.mark.parametrize("old_release", ["today", "0.9.0"])
+@pytest.mark.parametrize("old_release", ["today", pytest.param("0.9.0", marks=pytest.mark.release)])
 def test_map_over_its_limit_after_a_partition_blocks_no_node_with_the_same_limit(flags, code, old_release):
     root = code(old_release)
     with RunningNode(SMALL, *flags, root=root) as left, RunningNode(SMALL, *flags, root=root) as right:

@@ -182,7 +182,7 @@ def test_reference_has_the_replies_of_redis(dialogue: dict[str, object]) -> None
     assert {line: reference["; ".join(lines[:count])][0] for count, line in enumerate(lines, 1)} == dialogue
 
 
-@pytest.mark.ordinary_cases("3-all-full", "3-0-empty")
+@pytest.mark.ordinary_cases("3-all-full", "3-0-empty", "1-all-empty")
 @pytest.mark.slow
 @empty_and_full
 @in_each_cluster

@@ -42,8 +42,7 @@ def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
     assert_all_pass(histories, check)
 
 
-@pytest.mark.parametrize("version", ["this", "0.8.0"])
-@pytest.mark.ordinary_cases("this")
+@pytest.mark.parametrize("version", ["this", pytest.param("0.8.0", marks=pytest.mark.release)])
 def test_histories_are_linearizable_through_a_rollout(is_full_run, version, tmp_path_factory):
     histories: dict[int, History] = {}
     root = ROOT if version == "this" else check_out(version, tmp_path_factory)

@@ -141,7 +141,7 @@ def test_no_call_queues_behind_writes_that_wait_for_acks(pods, client, key):
         assert {write.result().confirmed for write in writes} == {2}
 
 
-@pytest.mark.release  # the table of faults has three processes
+@pytest.mark.release  # a larger size: the table of faults has three processes
 def test_16_processes_with_waiting_writes_leave_room_for_a_reader(pods, key):
     with shared_node(pods, processes=16), Client(pods.nodes[0].url, 10) as bystander:
         assert bystander.get(key) is None
@@ -184,8 +184,7 @@ def test_lone_survivor_wins_a_lock_and_deletes_all_keys(pods, other, key):
         assert [*other.keys(key)] == []
 
 
-@pytest.mark.release
-def test_one_thread_or_task_keeps_2000_keys(client, other, key):
+def test_one_thread_or_task_keeps_many_keys(client, other, key, is_full_run):
     def workers():
         names = [thread.name for thread in threading.enumerate()]
         return sum(name.startswith("keep") for name in names) + len(asyncio.all_tasks(event_loop()))
@@ -195,7 +194,7 @@ def test_one_thread_or_task_keeps_2000_keys(client, other, key):
         assert {key: entry.etag for key, entry in entries.items()} == etags, "a lapsed key has a new ETag, or none"
         return all(entry.expiry - entry.stamp > 2 * ttl * 1e6 for entry in entries.values())
 
-    size, ttl = 2000, 30
+    size, ttl = (2000, 30) if is_full_run else (250, 9)
     with ExitStack() as stack:
         for number in range(size):
             stack.enter_context(client.keep(f"{key}{number}", "online", ttl=ttl))
@@ -206,7 +205,6 @@ def test_one_thread_or_task_keeps_2000_keys(client, other, key):
     wait_until(lambda: workers() == 0)
 
 
-@pytest.mark.release
 def test_polled_subscription_reconnects_and_awaits_on_gap(pods, key):
     with connect("AsyncClient", pods.nodes[0]) as client:
         on_gap = partial(client.target.publish, key, "after the gap")

@@ -84,7 +84,6 @@ def test_each_public_method_has_a_row(kind):
     assert {situation for row in ROWS.values() for situation in row.cells} == {*FAULTS} - {"shared_node"}
 
 
-@pytest.mark.ordinary_cases("restart", "retry_for", "hung_peer", "shared_node", "full_map", "timeout", "cancel")
 @pytest.mark.parametrize("situation", FAULTS)
 def test_each_method(pods, situation):
     wrong = wrong_cells(pods, situation, gossip.client, "this")
