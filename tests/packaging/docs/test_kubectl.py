@@ -188,7 +188,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield Cluster(stack, tmp_path)
 
 
-@pytest.mark.release
 def test_runbook(cluster: Cluster) -> None:
     first_look, *page = in_kubernetes(
         "runbook", "operate/sizing", "operate/keep-the-map#drains-and-restarts", "operate/security#peer-secrets"
@@ -214,7 +213,6 @@ def test_runbook(cluster: Cluster) -> None:
     assert cluster.api.objects["Node", "MACHINE"]["spec"] == {"unschedulable": True}
 
 
-@pytest.mark.release
 def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) -> None:  # noqa: F811
     def beta_at(*nodes):
         urls = [f"{node.url}/ofrep/v1/evaluate/flags/beta" for node in nodes]
@@ -282,7 +280,6 @@ def test_copy_a_map(cluster: Cluster) -> None:
     assert (cluster.folder / "map.jsonl").exists(), "the file may be a backup"
 
 
-@pytest.mark.release
 def test_security(cluster: Cluster) -> None:
     """Nodes can use the secret and the certificate that the page creates, and pods get the secret."""
     render_example(cluster.folder, with_components("sidecar", "secret"))

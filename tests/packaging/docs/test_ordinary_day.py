@@ -1,7 +1,6 @@
 """An application's ordinary day: all its uses share one map of three nodes, through the usual faults.
 
 To add a use, put its code into `web_application.py`, change its data in `Day.work`, and check it in `Day.check`.
-Then run this file with `--full`.
 """
 
 from concurrent.futures import ThreadPoolExecutor
@@ -157,16 +156,17 @@ def rollout(day):
     assert [day.applications[0].call(cached, "morning", "anew") for cached in ("page", "report")] == ["anew"] * 2
 
 
-@pytest.mark.release
 @pytest.mark.early
-def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_rollout(packages, tmp_path_factory):
+def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_rollout(
+    packages, tmp_path_factory, is_full_run
+):
     with ExitStack() as stack:
         day = Day(stack, packages, check_out("0.10.0", tmp_path_factory))
         upgrade_adds_cache_prefixes(day)
         day.work("morning")
         day.check("morning")
         sidecar_restarts(day)
-        for number in range(11):
+        for number in range(11 if is_full_run else 0):
             sidecar_restarts_again(day, f"restart-{number}")
         pod_hangs(day)
         rollout(day)

@@ -176,7 +176,6 @@ def test_pods_share_access_tokens_and_get_no_expired_one(nodes: list[RunningNode
     assert len(dict(uses)) < len(uses) == 6, "the pods share tokens"
 
 
-@pytest.mark.release  # the ordinary day does this in Python
 def test_recipes_go_on_after_a_killed_sidecar(language: str, folder: Path) -> None:
     rests = {
         "Presence": PRESENCE_SERVER[language],
@@ -230,7 +229,6 @@ def test_every_recipe_is_tested() -> None:
     assert sorted(titles) == sorted(elsewhere + here)
 
 
-@pytest.mark.release
 def test_shared_configuration_is_right_wherever_its_stream_breaks(packages, node) -> None:
     breaks = [(0, ""), (1, "a"), (2, "b"), (4, "c"), (4, "d"), (1, "")]
     """For each connection, the number of events after which it breaks, and the key that is then deleted."""

@@ -25,9 +25,7 @@ from tests.support.programs import is_listening, program, run
 
 NAMES = ["Ann Lee", "a+b", "a&k=b#c?", "50%", "../..", 'quote"\\', "Zoë 🙂"]
 
-each_language = pytest.mark.parametrize(
-    "language", ["python", *(pytest.param(name, marks=pytest.mark.release) for name in ("go", "java"))]
-)
+each_language = pytest.mark.parametrize("language", ["python", "go", "java"])
 
 
 @pytest.fixture
@@ -106,7 +104,6 @@ def test_greetings_succeed_in_a_full_map(command):
         assert node.put("one more", bytes(100)) == 507
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("language", ["go", "java"])
 def test_watch_resumes_after_its_last_whole_event(command):
     def put(id, value):
@@ -165,7 +162,6 @@ def test_readme_command_runs_the_service_beside_three_nodes(language):
     wait_until(lambda: not any(map(is_listening, range(first, first + 4))), what="the end of service and nodes")
 
 
-@pytest.mark.release
 def test_go_and_java_pass_their_linters(tmp_path):
     assert run(program("gofmt"), "-l", str(ROOT / "examples/go")) == b""
     run(program("go"), "vet", str(ROOT / "examples/go/main.go"), seconds=600)

@@ -24,7 +24,6 @@ def pasted():
     return Manifest(paste_block(workload()))
 
 
-@pytest.mark.ordinary_cases("Deployment", "CronJob")
 @pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
 def test_block_is_valid_in_each_kind_of_workload(kind):
     documents = paste_block(workload(kind))

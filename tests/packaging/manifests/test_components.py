@@ -37,7 +37,6 @@ def render_with(folder: Path, components: list[str], workloads: list[Document], 
     return [rendered[each["kind"], prefix + each["metadata"]["name"]] for each in workloads]
 
 
-@pytest.mark.ordinary_cases("Deployment", "CronJob")
 @pytest.mark.parametrize("kind", [kind for kind, _, _ in WORKLOADS])
 def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: str, tmp_path: Path) -> None:
     own, deployment = workload(kind, LABEL), workload("Deployment", LABEL)
@@ -55,7 +54,6 @@ def test_each_kind_of_workload_gets_the_sidecar_and_keeps_its_own_lines(kind: st
     assert volumes == ["gossipcar-tls", "gossipcar-peers", "own"]
 
 
-@pytest.mark.ordinary_cases("Deployment")
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet", "Job"])
 def test_label_in_the_pod_template_is_enough(kind: str, tmp_path: Path) -> None:
     both, only_pods = (
@@ -136,7 +134,6 @@ def settings_of(document):
     return {variable["name"]: variable["value"] for variable in env if "value" in variable}
 
 
-@pytest.mark.release
 def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_workload(tmp_path):
     listed = re.findall(r"^\| `([a-z-]+)` \|", KUSTOMIZE_PAGE, re.MULTILINE)
     assert {*listed, "secured"} == {folder.name for folder in (KUSTOMIZE / "components").iterdir()}
@@ -192,7 +189,6 @@ def test_network_policy_allows_only_the_peer_port_the_health_port_and_mesh_tunne
     assert policy["spec"]["policyTypes"] == ["Ingress"]
 
 
-@pytest.mark.ordinary_cases("0.6.0-new_settings1")
 @pytest.mark.parametrize(
     ("release", "new_settings"), [("0.5.0", ("PEER_ADMISSION", "BOOTSTRAP_POLICY")), ("0.6.0", ())]
 )

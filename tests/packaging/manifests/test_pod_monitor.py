@@ -3,7 +3,6 @@
 import json
 import subprocess
 
-import pytest
 import yaml
 
 from tests.integration.metrics.promtool import promtool
@@ -13,7 +12,6 @@ from tests.packaging.manifests.pod_monitor import scrape_config, targets
 from tests.packaging.manifests.workloads import workload
 
 
-@pytest.mark.release  # promtool waits for seconds
 def test_each_install_is_scraped_at_its_port_under_the_name_of_its_map(tmp_path):
     with_tls = paste_block(workload(), "blog")
     paste_tls(with_tls[0])

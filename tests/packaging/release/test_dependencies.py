@@ -5,7 +5,6 @@ import re
 import subprocess
 import sys
 
-import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -55,7 +54,6 @@ def test_ci_tests_with_the_python_of_the_image() -> None:
     assert f"ARG PYTHON=python:{version}-slim" in (ROOT / "Dockerfile").read_text()
 
 
-@pytest.mark.release
 def test_sbom_is_valid_and_lists_what_runs() -> None:
     script = (ROOT / ".ci" / "sbom.py").read_text()
     result = subprocess.run([sys.executable, "-"], cwd=ROOT, input=script, capture_output=True, text=True, check=True)

@@ -12,8 +12,6 @@ from tests.packaging.docs.markdown import examples
 from tests.packaging.release.checkout import VERSION
 from tests.support.nodes import ROOT, RunningNode
 
-pytestmark = pytest.mark.release
-
 APPLICATION_TEST = """
 def test_application(gossipcar) -> None:
     gossipcar.client.put("colour", "blue")
