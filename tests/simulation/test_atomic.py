@@ -549,8 +549,10 @@ PLANTED_BUGS = {
 }
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("bug", PLANTED_BUGS)
+@pytest.mark.parametrize(
+    "bug",  # only one bug needs many seeds to show
+    [pytest.param(bug, marks=pytest.mark.release if "lost reservation" in bug else ()) for bug in PLANTED_BUGS],
+)
 def test_simulation_catches_a_planted_bug(bug, monkeypatch):
     monkeypatch.setattr(*PLANTED_BUGS[bug])
     runs = ((seed, faults) for seed in range(10) for faults in (bad_network, partitions, suspended_machines))
@@ -562,7 +564,6 @@ def test_simulation_catches_nodes_that_ignore_their_turns(monkeypatch):
     assert unfairness(3, seed=0) > 2
 
 
-@pytest.mark.release
 def test_simulation_catches_participants_without_a_floor(monkeypatch):
     monkeypatch.setattr(Reservations, "floor", property(always(0), always(None)), raising=False)
     assert tokens_lost_to_a_late_write(seed=0) > 0

@@ -24,7 +24,6 @@ SMALL = StoreLimits(store_bytes=64_000)
 """Limits with capacity for 1,000 entries."""
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(("nodes", "per_second"), [(1, 100), (1, 1_000), (3, 1_000)])
 def test_cache_has_as_many_hits_as_an_exact_lru(nodes: int, per_second: int) -> None:
     """There are ten times as many keys as fit. At 1,000 reads per second, the cache turns over in three seconds."""

@@ -66,7 +66,6 @@ def sessions_at(store: Store) -> int:
     return sum(store.get(key) is not None for key in SESSIONS)
 
 
-@pytest.mark.ordinary_cases("mset_and_expire", "setex_and_del", "set_and_del")
 @pytest.mark.parametrize("churn", [incr_and_expire, mset_and_expire, setex_and_del, set_and_del])
 def test_churn_evicts_nothing(churn: Churn) -> None:
     world = make_world()
@@ -79,7 +78,6 @@ def test_churn_evicts_nothing(churn: Churn) -> None:
         assert node.store.get(b"next")
 
 
-@pytest.mark.ordinary_cases("mset_and_expire")
 @pytest.mark.parametrize("churn", [incr_and_expire, mset_and_expire])
 def test_logout_is_remembered_however_many_keys_expire(churn: Churn) -> None:
     world = make_world()

@@ -306,7 +306,6 @@ def test_nodes_converge_with_overwrites_evictions_and_an_earlier_release(seed, r
     assert (counts["rebuilt"] > 200, counts["missed"] > 0, counts["evicting nodes"]) == (True, True, 4)
 
 
-@pytest.mark.release
 def test_simulation_catches_a_peer_that_stores_a_wrong_value(release_080, monkeypatch):
     monkeypatch.setattr(deltas, "apply_delta", lambda base, *_: base)
     assert churn(0, release_080)[0]

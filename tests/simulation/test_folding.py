@@ -60,7 +60,6 @@ def run_until_a_fold_is_stored(world):
                 return node
 
 
-@pytest.mark.ordinary_cases("0-leave")
 @pytest.mark.parametrize("stop", [World.leave, World.crash])
 def test_busy_counter_stays_exact_and_small_through_rollouts(seed, stop):
     world, plain, atomic, most_shards = World(seed, skew_seconds=5, folds=True), 0, [], 0
@@ -108,7 +107,6 @@ def test_nodes_that_fold_at_once_count_nothing_twice(seed):
     assert (shards(world), totals(world)) == (0, {4300})
 
 
-@pytest.mark.ordinary_cases("0-True")
 @pytest.mark.parametrize("is_unlisted", [False, True])
 def test_counter_adds_up_across_a_partition_and_is_folded_after_it(seed, is_unlisted):
     """Kubernetes may replace the pod that is cut off. The new pod knows nothing of it, but its peers object."""

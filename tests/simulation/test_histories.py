@@ -2,8 +2,6 @@
 
 from dataclasses import dataclass, field
 
-import pytest
-
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from tests.support.simulator.world import World, contents, newest_entries
@@ -93,7 +91,6 @@ def test_all_nodes_end_with_the_newest_surviving_entries(seed: int) -> None:
             assert store.node_id not in running or expected[key][:2] >= entry[:2], "a write was lost"
 
 
-@pytest.mark.release
 def test_one_seed_gives_one_history() -> None:
     first, second = random_history(3, steps=20), random_history(3, steps=20)
     assert [contents(node) for node in first.world.nodes] == [contents(node) for node in second.world.nodes]

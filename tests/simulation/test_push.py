@@ -131,7 +131,6 @@ def test_rounds_repair_lost_pushes(seed: int) -> None:
     assert len(world.pushes) < 3 * 200
 
 
-@pytest.mark.release
 def test_rounds_reach_all_nodes_where_each_knows_a_tenth_of_them(seed: int) -> None:
     world = World(500, seed, fanout=3)
     world.network.delay = 0.002

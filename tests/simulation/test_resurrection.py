@@ -165,7 +165,6 @@ def test_no_deleted_key_returns(is_full_run: bool) -> None:
     assert [*returned_keys(seeds)] == []
 
 
-@pytest.mark.release
 def test_deleted_keys_would_return_without_the_staleness_guard(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shows that the random histories do resurrect deleted keys when the staleness guard is disabled."""
     monkeypatch.setattr(HistoryRules, "is_stale", lambda *_, **__: False)

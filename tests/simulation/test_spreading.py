@@ -19,8 +19,7 @@ SEEDS = {10: 20, 100: 8}
 """The number of simulation runs, by number of nodes."""
 
 
-@pytest.mark.ordinary_cases("10")
-@pytest.mark.parametrize("nodes", SEEDS)
+@pytest.mark.parametrize("nodes", [10, pytest.param(100, marks=pytest.mark.release)])
 def test_write_needs_as_many_synchronous_rounds_as_theory_says(nodes: int) -> None:
     rounds = mean(synchronous.rounds_to_all(nodes, seed) for seed in range(SEEDS[nodes]))
     assert abs(rounds - THEORY[nodes]) < 1
@@ -39,7 +38,6 @@ def test_rounds_that_are_not_synchronous_are_no_slower(nodes: int, seeds: int) -
     assert mean(map(rounds_until_stored, range(seeds))) < THEORY[nodes]
 
 
-@pytest.mark.release
 def test_most_nodes_store_a_write_under_churn() -> None:
     stored = [*islice(synchronous.rounds(200, 1, churn=0.05), 15, 30)]
     assert 180 < mean(stored) < 195

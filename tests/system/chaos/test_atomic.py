@@ -221,7 +221,6 @@ def test_rollouts_and_kills(start_race, tmp_path, has_secret):
     race.check_counter()
 
 
-@pytest.mark.release
 def test_partitions_and_kills_with_majority(start_race):
     race, rng = start_race(REDIS_WAIT="majority"), random.Random(1)
     while not race.is_over:

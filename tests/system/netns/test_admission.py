@@ -70,7 +70,6 @@ def test_node_of_0_5_0_is_admitted_behind_source_nat(
     assert nodes[1].put_everywhere("large", b"compressible" * 10_000) == 1
 
 
-@pytest.mark.release
 def test_first_install_behind_a_dns_cache_starts_with_one_map(network: Network) -> None:
     """A cache repeats its first answer, that the Service has no address, for 30 s."""
     network.dns.run(ttl=30)

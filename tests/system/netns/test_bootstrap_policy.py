@@ -33,7 +33,6 @@ def test_strict_node_with_a_first_secret_waits_while_the_open_node_runs(network:
     assert new.readiness().status_code == 503
 
 
-@pytest.mark.ordinary_cases("secret")
 @pytest.mark.parametrize("change", ["secret", "another CA"])
 def test_replacements_of_evicted_pods_start_beside_a_stalled_pod(network: Network, tmp_path: Path, change: str) -> None:
     def tls(name):

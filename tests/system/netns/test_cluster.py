@@ -11,7 +11,6 @@ SERVICES = [f"gossip-{number}.{DOMAIN}" for number in range(6)]
 SEVERAL_SERVICES = {"SERVICE_DNS_NAME": "", "PEERS": ",".join(SERVICES), "CLUSTER_NAME": "large"}
 
 
-@pytest.mark.ordinary_cases("ipv6")  # the other tests use IPv4
 @both_families
 def test_three_nodes_share_all_writes(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1, 2))
@@ -33,7 +32,6 @@ def test_nodes_detect_their_own_address(network: Network) -> None:
     wait_until(lambda: [node.peer_count() for node in nodes] == [2, 2, 2], 20, "two peers for each")
 
 
-@pytest.mark.ordinary_cases("ipv4")
 @both_families
 def test_srv_records_are_used_for_discovery(network: Network) -> None:
     service = f"_gossip._tcp.{DOMAIN}"
@@ -55,7 +53,6 @@ def test_nodes_find_each_other_despite_a_wildcard_in_the_search_list(network: Ne
     wait_for_entries(nodes, {"key": b"value"})
 
 
-@pytest.mark.ordinary_cases("nameserver with a port")
 @pytest.mark.parametrize(
     ("first_line", "search"),
     [("nameserver 127.0.0.1#53", DOMAIN), ("", f"{'long' * 16}.test {DOMAIN}")],

@@ -48,9 +48,8 @@ def usual_delay(nodes: Sequence[HostNode]) -> float:
     return p95
 
 
-@pytest.mark.release
-def test_updates_are_fast_after_scaling_down(network: Network) -> None:
-    nodes = start(network, 8)
+def test_updates_are_fast_after_scaling_down(network: Network, is_full_run: bool) -> None:
+    nodes = start(network, 8 if is_full_run else 5)
     for node in nodes[2:]:
         network.vanish(node, node.stop)
     assert usual_delay(nodes[:2]) < 0.6

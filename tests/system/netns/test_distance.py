@@ -25,7 +25,6 @@ def is_pushed(writer: HostNode, receiver: HostNode, size: int) -> bool:
     return False
 
 
-@pytest.mark.ordinary_cases("TLS")
 @pytest.mark.parametrize("tls", [False, True], ids=["plain", "TLS"])
 def test_peer_150_ms_away_gets_pushes(network: Network, tls: bool, tmp_path: Path) -> None:
     environ = dict(NO_ROUNDS)

@@ -41,7 +41,7 @@ def increments_and_deletes(clients: int) -> Plan:
     return Plan("increments and deletes", requests, [("GET", "a")])
 
 
-@pytest.mark.ordinary_cases("frozen-3", "cut off-5")
+@pytest.mark.ordinary_cases("frozen-3", "cut off-5", "killed-3")
 @pytest.mark.parametrize("pods", [3, 5])
 @pytest.mark.parametrize("fault", FAULTS)
 def test_healthy_pods_are_linearizable_while_one_pod_fails(fault, pods, tmp_path, is_full_run):

@@ -27,7 +27,6 @@ def close_peer_port(network: Network, host: int, verdict: str) -> None:
         network.refuse(host, NEW_CONNECTIONS.replace("-p tcp ", ""))
 
 
-@pytest.mark.ordinary_cases("drop")
 @pytest.mark.parametrize("verdict", ["drop", "reject"])
 def test_failed_connections_are_counted_while_writes_still_replicate(network: Network, verdict: str) -> None:
     network.dns.run(hosts=network.records(0, 1, 2))

@@ -324,8 +324,8 @@ FAILURES = {
 }
 
 
+@pytest.mark.ordinary_cases("frozen", "killed behind HTTP proxy")
 @pytest.mark.parametrize(("before_install", "failure"), FAILURES.values(), ids=FAILURES.keys())
-@pytest.mark.release
 def test_pod_starts_and_warns_if_all_others_look_dead(deployment, before_install, failure):
     before_install(deployment)
     deployment.install()
@@ -340,7 +340,6 @@ def assert_starts_and_warns(new: HostNode) -> None:
     wait_until(lambda: "ready, but the map may be incomplete" in new.log, what="the warning")
 
 
-@pytest.mark.release
 def test_denial_at_the_tcp_level_counts_for_the_alert_about_the_peer_port(deployment):
     deployment.proxies(Proxy.FORWARDS_TCP)
     deployment.install()

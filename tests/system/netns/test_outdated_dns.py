@@ -20,7 +20,6 @@ def write_default(network: Network, node: HostNode) -> int:
                 return response.status_code
 
 
-@pytest.mark.ordinary_cases("SERVICE_DNS_NAME-silent", "PEERS-refusing")
 @pytest.mark.parametrize("silent", [False, True], ids=["refusing", "silent"])
 @pytest.mark.parametrize("setting", ["SERVICE_DNS_NAME", "PEERS"])
 def test_default_does_not_replace_the_value_of_the_cluster(network: Network, silent: bool, setting: str) -> None:

@@ -2,8 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
 from tests.support.netns.network import Network
 from tests.support.netns.rollout import roll_out
 
@@ -11,7 +9,6 @@ MAX_TIMEOUTS = 2
 """A busy machine may make a single write time out. Each of the three pods that have gone would delay at least one."""
 
 
-@pytest.mark.release
 def test_sessions_are_at_the_next_pod_at_once_during_a_rollout(tmp_path: Path) -> None:
     with Network(tmp_path, hosts=6) as network:
         visits = roll_out(network, seconds=2)
