@@ -9,18 +9,11 @@ COPY requirements-image.txt /tmp/
 RUN pip install --no-cache-dir --no-compile --disable-pip-version-check --root-user-action=ignore \
         --require-hashes --target=/app -r /tmp/requirements-image.txt \
  && rm /app/lupa/lua5[2-9].* /app/lupa/luajit*
-COPY deploy/compile_node.py /tmp/
 COPY gossipcar.py ./
 COPY gossip ./gossip
-# Compile now, because the root file system may be read-only at run time. The sources in an image don't change, so Python
-# need not check them. Set file modes, because those of a checkout depend on the umask and the node runs as another user.
-# To keep the image small, compiled modules have no column numbers, and replace the node's sources. The Python client's
-# asyncio and pytest modules aren't compiled, because neither the node nor its commands import them. Python loads its
-# other compiled modules only without `.opt-2` in their names.
-RUN python -X no_debug_ranges /tmp/compile_node.py /app/gossip \
- && python -X no_debug_ranges -m compileall -q --invalidation-mode=unchecked-hash -x '/gossip/client/' /app \
- && python -X no_debug_ranges -m compileall -q -o 2 --invalidation-mode=unchecked-hash -x '/(async_client|testing)' /app/gossip/client \
- && python -c 'import pathlib; [file.replace(str(file).replace(".opt-2", "")) for file in [*pathlib.Path("gossip").rglob("*.opt-2.pyc")]]' \
+# Compile now, because the root file system may be read-only at run time. Python need not check the sources for changes.
+# Set file modes, because those of a checkout depend on the umask and the node runs as another user.
+RUN python -m compileall -q --invalidation-mode=unchecked-hash /app \
  && chmod -R u=rwX,go=rX /app
 
 FROM ${PYTHON}

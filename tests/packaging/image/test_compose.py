@@ -29,7 +29,6 @@ def test_compose_file_is_valid_and_publishes_ports_on_loopback_only() -> None:
     assert service["environment"]["REDIS_PORT"] == 6379
 
 
-@pytest.mark.release
 def test_five_containers_form_a_cluster_until_compose_down(engine: Engine, image: str) -> None:
     if shutil.which("docker-compose", path="/usr/bin") is None:
         pytest.skip("there is no Compose (Debian: apt-get install docker-compose)")

@@ -3,6 +3,8 @@
 import json
 import re
 import shlex
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,11 +12,10 @@ from pathlib import Path
 import pytest
 
 import gossip
-from gossip.parsing.units import to_bytes
 from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine
 from tests.packaging.manifests.manifest import load
-from tests.support.nodes import wait_until
+from tests.support.nodes import ROOT, wait_until
 
 BUILD, RUN, STOP = [e.command for e in examples(TUTORIAL) if e.program == "docker"][:3]
 REQUESTS = [example for example in examples() if example.program == "curl" and "/map?k=" in example.command]
@@ -34,7 +35,6 @@ def container(engine: Engine, image: str, request: pytest.FixtureRequest) -> Ite
         wait_until(lambda: not engine.run("docker ps -aq"))
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("buildkit", ["0", "1"])
 def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit: str) -> None:
     result = engine.attempt(BUILD, DOCKER_BUILDKIT=buildkit)
@@ -136,18 +136,16 @@ print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {progra
     assert run_python(engine, base, program) == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
 
 
-def test_image_adds_less_than_3_mib_besides_dependencies_and_compiled_modules(
-    engine: Engine, base: str, image: str
-) -> None:
-    sizes = engine.run(f"docker image inspect --format '{{{{.Size}}}}' {image} {base}").split()
+def test_image_has_the_sources_unchanged(engine: Engine, image: str) -> None:
     program = """
-from pathlib import Path
-files = [*Path("/app").glob("dns*/**/*"), *Path("/app").glob("lupa*/**/*")]
-files += [*Path("/usr/local/lib").glob("python3*/**/*.pyc")]
-print(sum(file.lstat().st_size for file in files))
+import hashlib, pathlib
+for file in sorted(pathlib.Path("gossip").rglob("*")):
+    if file.is_file() and file.parent.name != "__pycache__":
+        print(file, hashlib.sha256(file.read_bytes()).hexdigest())
 """
-    added = int(sizes[0]) - int(sizes[1]) - int(run_python(engine, image, program))
-    assert 500_000 < added < 3 * 2**20
+    checkout = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+    assert "gossip/page/main.js " in checkout
+    assert run_python(engine, image, program).splitlines() == checkout.splitlines()
 
 
 def test_image_runs_scripts_and_has_only_lua_5_1(engine: Engine, image: str) -> None:
@@ -173,14 +171,18 @@ print(len(files) > 100, [file for file in files if not os.path.exists(file)])
     assert run_python(engine, image, program) == "True []\n"
 
 
-def test_compiled_node_keeps_its_line_numbers_and_the_client_its_annotations(engine: Engine, image: str) -> None:
+def test_traceback_shows_its_source_lines(engine: Engine, image: str) -> None:
     program = """
-from gossip.client import Client
+import traceback
 from gossip.parsing.units import to_bytes
-print(to_bytes.__code__.co_filename, to_bytes.__code__.co_firstlineno, "return" in Client.get.__annotations__)
+try:
+    to_bytes(None)
+except Exception:
+    print(traceback.format_exc())
 """
-    line = to_bytes.__code__.co_firstlineno
-    assert run_python(engine, image, program) == f"/app/gossip/parsing/units.py {line} True\n"
+    printed = run_python(engine, image, program)
+    path, number, line = re.findall(r'File "/app/(.+)", line (\d+).*\n(.*)', printed)[0]
+    assert line.strip() == (ROOT / path).read_text().splitlines()[int(number) - 1].strip()
 
 
 def test_node_can_write_no_file_outside_tmp(engine: Engine, image: str) -> None:

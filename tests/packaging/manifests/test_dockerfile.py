@@ -52,7 +52,7 @@ def test_environment_suits_a_read_only_file_system_and_has_known_names_only() ->
 
 def test_build_context_and_image_have_only_the_node() -> None:
     copied = {a.split()[0] for name, a in INSTRUCTIONS if name == "COPY" and not a.startswith("--from")}
-    assert copied == {"requirements-image.txt", "deploy/compile_node.py", "gossipcar.py", "gossip"}
+    assert copied == {"requirements-image.txt", "gossipcar.py", "gossip"}
     lines = (ROOT / ".dockerignore").read_text().splitlines()
     patterns = [line for line in lines if line and not line.startswith("#")]
     assert patterns[0] == "*"
