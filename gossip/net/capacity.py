@@ -149,5 +149,6 @@ def defer_accept(listener: socket.socket, seconds: float) -> None:
 
     Spare connections that a client's pool has opened and never used then don't count against the limit.
     """
-    with suppress(AttributeError, OSError):
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, math.ceil(seconds))
+    if hasattr(socket, "TCP_DEFER_ACCEPT"):
+        with suppress(OSError):
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, math.ceil(seconds))

@@ -5,9 +5,8 @@ import selectors
 import socket
 import sys
 
-_HAS_EPOLL = hasattr(select, "epoll")
 READ = selectors.EVENT_READ
-WRITE = select.EPOLLOUT if _HAS_EPOLL else selectors.EVENT_WRITE
+WRITE: int = getattr(select, "EPOLLOUT", selectors.EVENT_WRITE)
 
 MAX_SOCKETS = 512 if issubclass(selectors.DefaultSelector, selectors.SelectSelector) else sys.maxsize
 """Number of sockets that one selector can poll. Windows has only `select`, which raises ValueError for more."""
@@ -20,9 +19,9 @@ class _PortableSelector(selectors.DefaultSelector):
         return [(key.fd, events) for key, events in self.select(seconds)]
 
 
-def new_selector() -> "select.epoll | _PortableSelector":
+def new_selector() -> _PortableSelector:
     """Returns an object like `select.epoll`. The wrapper in `selectors` costs as much CPU as the system call."""
-    return select.epoll() if _HAS_EPOLL else _PortableSelector()
+    return getattr(select, "epoll", _PortableSelector)()
 
 
 class Waker:
