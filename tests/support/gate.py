@@ -6,6 +6,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from tests.support.fakes import Acceptor
+
 
 class Gate:
     """TCP proxies that forward nothing while the gate is closed. That loses no byte. A context manager."""
@@ -15,22 +17,21 @@ class Gate:
         """A connection stalls at the first larger burst of bytes, as behind a wrong MTU."""
         self._is_open = threading.Event()
         self._is_open.set()
-        self._listeners: list[socket.socket] = []
+        self._acceptors: list[Acceptor] = []
 
     def __enter__(self) -> "Gate":
         return self
 
     def __exit__(self, *error: object) -> None:
-        for listener in self._listeners:
-            listener.shutdown(socket.SHUT_RDWR)  # ends `accept`
-            listener.close()
+        for acceptor in self._acceptors:
+            acceptor.close()
 
     def proxy(self, port: int) -> int:
         """Returns a new loopback port that leads through the gate to this one."""
-        listener = socket.create_server(("127.0.0.1", 0))
-        self._listeners.append(listener)
-        _start(self._accept, listener, port)
-        return listener.getsockname()[1]
+        acceptor = Acceptor(lambda caller: _start(self._connect, caller, port))
+        self._acceptors.append(acceptor)
+        acceptor.start()
+        return acceptor.port
 
     @contextmanager
     def closed(self) -> Iterator[None]:
@@ -40,11 +41,6 @@ class Gate:
             yield
         finally:
             self._is_open.set()
-
-    def _accept(self, listener: socket.socket, port: int) -> None:
-        with suppress(OSError):
-            while True:
-                _start(self._connect, listener.accept()[0], port)
 
     def _connect(self, caller: socket.socket, port: int) -> None:
         with caller, suppress(OSError), socket.create_connection(("127.0.0.1", port)) as node:

@@ -49,7 +49,7 @@ def scripted_node(*connections: Sequence[bytes]) -> Iterator[ScriptedNode]:
         for prepared in next(scripts, ()):
             node._receive(connection)
             connection.sendall(prepared)
-        connection.shutdown(socket.SHUT_RDWR)
+        connection.shutdown(socket.SHUT_WR)  # macOS refuses SHUT_RDWR if the client has closed first
         node.closed_connections += 1
 
     with TinyServer(serve) as server:

@@ -87,7 +87,7 @@ def test_early_refusal_of_a_large_value_is_reported() -> None:
     def refuse(connection: socket.socket) -> None:
         connection.recv(1000)
         connection.sendall(response(413, b"the value is too long (limit 1000 bytes)\n", "Connection: close"))
-        connection.shutdown(socket.SHUT_RDWR)
+        connection.shutdown(socket.SHUT_WR)  # the unread bytes make the close a reset; SHUT_RD drops them on macOS
 
     with TinyServer(refuse) as server, Client(f"http://{server.address}") as client:
         with pytest.raises((RequestRefused, NotReachable)) as caught:

@@ -1,8 +1,8 @@
 """A port that another server uses is refused on macOS and Windows as on Linux, although their `bind` allows it."""
 
 import errno
+import platform
 import socket
-import sys
 from functools import partial
 
 import pytest
@@ -18,7 +18,7 @@ LOCALHOST = ("127.0.0.1", "::1")
 
 def bind_like_macos(server: socket.socket) -> None:
     """On Linux, SO_REUSEPORT lets a wildcard and a specific address share a port, as SO_REUSEADDR does on macOS."""
-    if sys.platform == "linux":
+    if platform.system() == "Linux":  # also while `sys.platform` imitates macOS
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
 
 

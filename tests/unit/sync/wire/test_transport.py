@@ -178,7 +178,8 @@ def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.MonkeyPatch)
 def test_refused_connection_means_that_the_peer_is_unreachable() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = Address("127.0.0.1", int(listener.getsockname()[1]))
-    assert fault_of(address, kind=PeerUnreachable) == f"{address} is not reachable: [Errno 111] Connection refused"
+    message = fault_of(address, kind=PeerUnreachable)
+    assert message == f"{address} is not reachable: [Errno {errno.ECONNREFUSED}] Connection refused"
 
 
 @pytest.mark.parametrize("number", [errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT])
