@@ -16,7 +16,7 @@ from tests.support.ports import free_ports
 
 def program(name: str) -> str:
     """Returns the path of a program. Skips the test if this machine lacks it."""
-    path = shutil.which(name, path="/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin") or shutil.which(name)
+    path = shutil.which(name) or shutil.which(name, path="/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin")
     if not path:
         pytest.skip(f"{name} is not installed")
     return path

@@ -164,6 +164,7 @@ def test_readme_command_runs_the_service_beside_three_nodes(language):
 
 def test_go_and_java_pass_their_linters(tmp_path):
     assert run(program("gofmt"), "-l", str(ROOT / "examples/go")) == b""
-    run(program("go"), "vet", str(ROOT / "examples/go/main.go"), seconds=600)
+    without_c_compiler = "env", "CGO_ENABLED=0"
+    run(*without_c_compiler, program("go"), "vet", str(ROOT / "examples/go/main.go"), seconds=600)
     options = "-Xlint:all", "-Werror", "--release", "17", "-d", str(tmp_path)
     run(program("javac"), *options, str(ROOT / "examples/java/Greeter.java"), seconds=600)
