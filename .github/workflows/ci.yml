@@ -1,5 +1,5 @@
 # Runs each stage of .ci/run as a job, and builds the image for both architectures. For a tag, it also creates a release.
-# The scripts in .ci do the same on any machine. The stage `kubernetes` needs cgroup v1, which GitHub's machines lack.
+# The scripts in .ci do the same on any machine.
 name: ci
 
 on:
@@ -34,10 +34,11 @@ jobs:
     strategy: &each-stage
       fail-fast: false
       matrix:
-        stage: [cpu, waiting, lint, simulation, alone, quick]
+        stage: [cpu, waiting, lint, simulation, alone, laptop, quick]
     steps:
       # Without git, the checkout has no history. The tests of rolling upgrades need the code of earlier releases.
       - &install-git
+        name: Install git
         run: apt-get update -qq && apt-get install -y -qq --no-install-recommends git && git config --system safe.directory '*'
       - &check-out-history
         uses: actions/checkout@8e8c483db84b4bee98b60c0593521ed34d9990e8 # v6.0.1
@@ -65,6 +66,31 @@ jobs:
       - run: .ci/run --release --newest "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
+
+  # Nobody has seen the next two jobs pass yet. Once one has, add it to the `needs` of the release.
+  kubernetes:
+    # Not in a container, because kind needs the machine's Docker. Our own cluster needs cgroup v1, which GitHub lacks.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    permissions:
+      contents: read
+    steps:
+      - *check-out-history
+      - name: Install micromamba
+        run: |
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/mamba" --override-channels -c conda-forge micromamba
+          sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
+      # Never with --release: kind.sh names the tests that it can't run.
+      - run: sudo TEST_CLUSTER=tests/system/kubernetes/kind.sh .ci/run kubernetes
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    permissions:
+      contents: read
+    steps:
+      - *check-out-history
+      - run: make check
 
   image:
     name: image on ${{ matrix.machine }}

@@ -1,4 +1,7 @@
-"""Nodes, the demo and the smoke tests work without the system calls that Windows lacks."""
+"""Nodes, the demo and the smoke tests work without the system calls that Windows lacks.
+
+The stage `laptop` of `.ci/run` runs the quick tests like on macOS. The last test here checks that imitation.
+"""
 
 import subprocess
 import sys
@@ -61,9 +64,25 @@ def test_demo_says_why_a_node_has_ended(environ: dict[str, str]) -> None:
     assert "did not start: gossipcar: GOSSIP_INTERVAL=soon is not allowed" in demo.stderr
 
 
-@pytest.mark.release
 def test_smoke_tests_pass(environ: dict[str, str]) -> None:
     plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "HYPOTHESIS_NO_PLUGINS": "1"}  # the smoke tests need none
     tests = run("-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/smoke", environ=environ | plugins)
     assert tests.returncode == 0, tests.stdout + tests.stderr
     assert "--redis-port=0" in processes(environ)
+
+
+@pytest.mark.parametrize(
+    ("code", "error"),
+    [
+        ("socket.create_server(('127.0.0.1', 0)).shutdown(socket.SHUT_RDWR)", "not connected"),
+        ("socket.create_server(('127.0.0.2', 0))", "Cannot assign requested address"),
+        ("open('/proc/self/statm')", "No such file"),
+        ("select.epoll()", "no attribute"),
+    ],
+)
+def test_imitation_of_macos_reaches_a_child_with_its_own_environment(code: str, error: str) -> None:
+    """Python starts even if `sitecustomize` fails, and the quick tests would then pass without the imitation."""
+    parent = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1]], env={})"
+    arguments = "-c", parent, f"import select, socket; {code}"
+    assert run(*arguments, environ={}).stderr == ""
+    assert error in run(*arguments, environ={"PYTHONPATH": str(ROOT / "tests/support/like_macos")}).stderr

@@ -1,4 +1,4 @@
-"""The GitHub workflow is valid and safe, and only runs the scripts of `.ci`."""
+"""The GitHub workflow is valid and safe, and only runs the scripts of `.ci` and `make check`."""
 
 import os
 import re
@@ -27,7 +27,6 @@ def lint(*command: str, text: str = "") -> None:
     assert result.returncode == 0, result.stdout + result.stderr
 
 
-@pytest.mark.release
 def test_workflow_is_valid_and_safe() -> None:
     lint("check-jsonschema", "--builtin-schema", "vendor.github-workflows", str(PATH))
     lint("zizmor", "--offline", "--no-progress", str(PATH))
@@ -39,23 +38,46 @@ def test_script_passes_shellcheck_and_is_executable(script: Path) -> None:
     assert os.access(script, os.X_OK)
 
 
-@pytest.mark.parametrize("command", [step["run"] for step in STEPS if "run" in step and step != STEPS[0]])
-def test_step_runs_a_script_of_the_project(command: str) -> None:
-    """Only the first step doesn't: it installs git for the checkout."""
-    lint("shellcheck", "--shell=bash", "-", text=command)
-    (script,) = re.findall(r"\.ci/\w+", command)
-    assert ROOT / script in SCRIPTS
+@pytest.mark.parametrize("step", [step for step in STEPS if "run" in step], ids=lambda s: s.get("name", s["run"]))
+def test_step_runs_a_script_of_the_project(step: dict[str, Any]) -> None:
+    lint("shellcheck", "--shell=bash", "-", text=step["run"])
+    if step.get("name", step["run"]) not in ("Install git", "Install micromamba", "make check"):
+        (script,) = re.findall(r"\.ci/\w+", step["run"])
+        assert ROOT / script in SCRIPTS
 
 
-def test_each_stage_but_kubernetes_has_a_job() -> None:
+def test_each_stage_has_a_job() -> None:
     refusal = subprocess.run([ROOT / ".ci/run", "all"], capture_output=True, text=True, check=False)
     stages = JOBS["tests"]["strategy"]["matrix"]["stage"]
     assert (refusal.returncode, refusal.stderr) == (2, f"no stage 'all'; choose from: {' '.join(stages)} kubernetes\n")
+    assert JOBS["kubernetes"]["steps"][-1]["run"].endswith("=tests/system/kubernetes/kind.sh .ci/run kubernetes")
 
 
-def test_release_needs_a_tag_and_all_other_jobs_with_pinned_packages() -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for mounts of its own")
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        (".ci/run", ".ci/run cpu waiting lint simulation alone laptop quick"),
+        (".ci/run --release kubernetes", ".ci/run --release cpu waiting"),
+        (".ci/run lint", None),
+        ("TEST_CLUSTER=tests/system/kubernetes/kind.sh .ci/run", None),
+    ],
+)
+def test_run_says_at_its_start_what_to_do_with_cgroup_v2(command: str, advice: str | None, tmp_path: Path) -> None:
+    script = f"mount -t tmpfs tmpfs /sys/fs/cgroup && touch /sys/fs/cgroup/cgroup.controllers && {command}"
+    environ = {"PATH": os.environ["PATH"], "TMPDIR": str(tmp_path / "absent")}  # so that an install ends at once
+    run = subprocess.run(["unshare", "-m", "sh", "-c", script], cwd=ROOT, env=environ, capture_output=True, text=True)
+    if advice:
+        assert (run.returncode, run.stdout) == (2, "")
+        assert advice in run.stderr
+        assert "TEST_CLUSTER=tests/system/kubernetes/kind.sh .ci/run" in run.stderr
+    else:
+        assert run.stdout == "== install\n"
+
+
+def test_release_needs_a_tag_and_all_jobs_but_the_unpinned_and_the_untried() -> None:
     assert JOBS["release"]["if"] == "startsWith(github.ref, 'refs/tags/v')"
-    assert JOBS["release"]["needs"] == [job for job in JOBS if job not in ("release", "newest")]
+    assert JOBS["release"]["needs"] == [job for job in JOBS if job not in ("release", "newest", "kubernetes", "macos")]
 
 
 def test_only_a_scheduled_job_takes_the_newest_packages() -> None:
