@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.compat.applications import DJANGO, FLASK, SERVE, documented_settings, running
 from tests.support.nodes import RunningNode
 from tests.support.ports import free_ports
+from tests.support.programs import program
 
 FLASK_WITH_RATE_LIMIT = f"""
 from flask_limiter import Limiter
@@ -46,13 +47,13 @@ def settings(framework: str, language: str, node: RunningNode) -> str:
 def application(framework: str, node: RunningNode, folder: Path) -> Iterator[str]:
     """Runs a framework's application beside a node, and yields its URL. `folder` has the npm packages."""
     (port,) = free_ports(1)
-    language, program = PROGRAMS[framework]
-    code = program.format(settings=settings(framework, language, node))
+    language, source = PROGRAMS[framework]
+    code = source.format(settings=settings(framework, language, node))
     if language == "python":
         command = [sys.executable, "-c", code + SERVE, str(port)]
     else:
         path = folder / f"app-{port}.js"
         path.write_text(code)
-        command = ["node", str(path), str(port)]
+        command = [program("node"), str(path), str(port)]
     with running(command, port, framework) as url:
         yield url
