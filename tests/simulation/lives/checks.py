@@ -215,7 +215,9 @@ class Checks:
             one.copy.answered.clear()
         if not result.in_sync:
             return
-        other.copy.heard, one.unsynced, other.unsynced = _latest(other.copy.heard, answered), set(), set()
+        other.copy.heard, one.unsynced = _latest(other.copy.heard, answered), set()
+        if result.requests == 1:  # otherwise, the responder can't know that its last answer has arrived
+            other.unsynced = set()
         other.copy.answered.append(other.copy.heard)
         settled = one.copy.settled_deletes | other.copy.settled_deletes
         if one.is_ready and other.is_ready:

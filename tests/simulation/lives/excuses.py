@@ -13,6 +13,10 @@ class Excuse(Enum):
     NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that it hasn't copied by then are lost."
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
     WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
+    TTL_BY_CLOCK_BEHIND = (
+        GUARANTEES,
+        "If a clock is an hour behind, the TTLs that its pod sets or renews end an hour early",
+    )
     STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
     GROUP_WITH_WRONG_CLOCK = GUARANTEES, "If several pods share the wrong clock, TTLs can end early in all pods."
     SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"

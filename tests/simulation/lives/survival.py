@@ -42,6 +42,10 @@ class Survival:
         self._writes = {}
         self._expired_early = defaultdict(set)
         """By key: the sidecars at which a clock that was ahead has expired it, and that lack it since."""
+        self._ever_held = defaultdict(set)
+        """By value: the sidecars that have held it, with any TTL."""
+        self._shortened = set()
+        """The keys whose TTL a pod has set while its clock was behind."""
         self._wrongly_timed = set()
         """The keys that a pod has written with a timestamp from a wrong clock."""
 
@@ -57,6 +61,8 @@ class Survival:
         is_ahead = entry.stamp > self._timeline.wall_micros() + MICROS
         if is_ahead or not has_right_clock:
             self._wrongly_timed.add(key)
+        if entry.expires_at and sidecar.pod.machine.clock_lead < 0:
+            self._shortened.add(key)
         if has_right_clock or not entry.expires_at:  # or its TTL means nothing
             self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
 
@@ -67,6 +73,8 @@ class Survival:
         return [(key, write) for key, write in self._writes.items() if self._timeline.wall_micros() < write.expiry]
 
     def _on_change(self, sidecar, key, old, entry):
+        if entry and entry.value:
+            self._ever_held[entry.value].add(sidecar)
         write = self._writes.get(key)
         if not write or write.expiry <= self._timeline.wall_micros():
             return
@@ -85,14 +93,18 @@ class Survival:
     def _excuse_for_removal(self, sidecar, key, write, old, entry):
         if write.expiry <= sidecar.store.clock.wall():
             return Excuse.EXPIRY_BY_OWN_CLOCK
-        if entry and entry.stamp < old.stamp and min(sidecar.shared_leads, default=0) < 0:
+        if key in self._shortened:
+            return Excuse.TTL_BY_CLOCK_BEHIND
+        if entry and entry.stamp != old.stamp and min(sidecar.shared_leads, default=0) < 0:
             return Excuse.GROUP_WITH_WRONG_CLOCK
         if entry:
             is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
             return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
         if sidecars := self._expired_early[key]:
             return Excuse.GROUP_WITH_WRONG_CLOCK if any(each.shared_leads for each in sidecars) else None
-        was_shared = len(write.holders | write.former_holders) > 1
+        # A renewal can't save a value that has never left its side.
+        ever_held = self._ever_held[write.value]
+        was_shared = len(write.holders | write.former_holders if sidecar.peer in ever_held else ever_held) > 1
         return Excuse.SIDE_THAT_SHRANK if was_shared and sidecar.peer not in write.holders else None
 
     def on_exit(self, sidecar):
