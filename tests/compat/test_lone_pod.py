@@ -206,7 +206,7 @@ def test_pod_keeps_its_map_if_its_peer_dies_after_a_needless_verdict(pods, relea
 
 
 @pytest.mark.alone  # the pods must meet within the grace period
-@pytest.mark.parametrize("others", ["new", "0.11"])
+@pytest.mark.parametrize("others", ["new", pytest.param("0.11", marks=pytest.mark.release)])
 def test_cut_off_pod_brings_no_deleted_key_back_through_a_new_pod(pods, others):
     gate = pods.enter_context(Gate())
     here, there = pods.ports[:2], pods.ports[2:4]

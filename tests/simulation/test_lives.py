@@ -4,52 +4,65 @@ import gc
 import os
 import subprocess
 import sys
+from collections import Counter
 
 import pytest
 
-from gossip.sync.bootstrap.renames import RenameGuard
-from gossip.sync.histories import HistoryRules
-from gossip.sync.round.protocol import PeerProtocol
+from tests.simulation.lives.excuses import Excuse, report
 from tests.simulation.lives.life import Life
+from tests.simulation.lives.planted import FAULTS
 from tests.support.nodes import ROOT
 
-BATCHES = 10
+BATCHES = 5
 
-
-def sync_without_handover(protocol, result, leaving=False, sync_requests=PeerProtocol.sync_requests):
-    if not leaving:
-        yield from sync_requests(protocol, result)
-    answer = yield protocol.ping_message()
-    result.peer, result.complete = answer.sender, True
-    yield None
+FOUND_BY = {
+    "no_staleness": (745, "resurrection"),
+    "any_map_makes_stale": (1150, "needless verdict"),
+    "wrong_pod_is_stale": (879, "needless verdict"),
+    "own_writes_are_doubted": (1246, "lost write"),
+    "ready_after_a_verdict": (1246, "stale reads"),
+    "incoming_syncs_are_overlooked": (1000, "needless verdict"),
+    "wrong_clock_makes_peers_stale": (1251, "lost write"),
+    "clock_repair_shortens_all_ttls": (575, "lost write"),
+    "tombstones_last_a_tenth": (873, "resurrection"),
+    "starting_peer_ends_the_copy": (1378, "empty start"),
+    "strict_gives_up": (1359, "empty start"),
+    "no_rename_guard": (845, "rename"),
+    "endless_rename_guard": (845, "no recovery"),
+    "no_wait_for_a_successor": (1044, "lost write"),
+    "handover_to_a_leaving_peer": (1187, "lost write"),
+    "handover_sends_nothing": (1044, "false handover"),
+}
+"""For each planted fault: a seed that finds it, and the check that fails."""
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_no_life_fails_a_check(batch, is_full_run):
+    excuses = Counter()
     for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
         assert not life.run(), "\n".join(life.history)
+        excuses.update(life.excuses)
         gc.collect()  # earlier lives would hold gigabytes, because tests/conftest.py makes a full GC rare
+    print(report(excuses))
 
 
-@pytest.mark.ordinary_cases("no rename guard", "an endless guard")
-@pytest.mark.parametrize(
-    ("guard", "name", "replacement", "check"),
-    [
-        (HistoryRules, "is_stale", lambda *_, **__: False, "resurrection"),
-        (RenameGuard, "wait_reason", lambda _: None, "rename"),
-        (RenameGuard, "wait_reason", lambda _: "it waits for ever", "no recovery"),
-        (PeerProtocol, "sync_requests", sync_without_handover, "false handover"),
-    ],
-    ids=["no staleness", "no rename guard", "an endless guard", "a careless handover"],
-)
-def test_random_lives_find_a_broken_rule(guard, name, replacement, check, monkeypatch):
-    monkeypatch.setattr(guard, name, replacement)
-    violations = (Life(seed).run() for seed in range(1, 200, 4))  # these have long faults
-    assert any(violation and violation.check == check for violation in violations)
+@pytest.mark.parametrize("fault", FAULTS)
+def test_life_passes_but_not_with_a_planted_fault(fault, monkeypatch):
+    seed, check = FOUND_BY[fault]
+    assert not Life(seed).run()
+    FAULTS[fault](monkeypatch.setattr)
+    violation = Life(seed).run()
+    assert violation, f"find another seed: python -m tests.simulation.lives 0-999 --fault={fault}"
+    assert violation.check == check
 
 
-@pytest.mark.release
+@pytest.mark.parametrize("excuse", Excuse)
+def test_manual_names_each_excuse(excuse):
+    page, words = excuse.value
+    assert words in " ".join((ROOT / page).read_text().split())
+
+
 def test_seed_replays_exactly_in_another_process():
     life = Life(5)
     life.run()

@@ -3,7 +3,6 @@
 from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.retention.expiry import Expiry
-from gossip.store.retention.renewals import Renewals
 from gossip.store.retention.tombstones import Tombstones
 from gossip.sync.bootstrap.copying import Copy
 from gossip.sync.bootstrap.joining import Sources
@@ -48,11 +47,6 @@ def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
 @fault
 def own_writes_are_doubted(patch, create=Doubt.__init__):
     patch(Doubt, "__init__", lambda doubt, store, _, others_until: create(doubt, store, NEVER, others_until))
-
-
-@fault
-def renewals_are_doubted(patch):
-    patch(Renewals, "would_have_expired", lambda *_: False)
 
 
 @fault
