@@ -51,6 +51,11 @@ class Doubt:
         shards = [part for stored, part in parts if stored != key]
         return not shards or any(map(self._is_old, shards))
 
+    def may_miss_delete(self, key: bytes, their_stamp: UnixMicros) -> bool:
+        """Returns whether a peer's entry may be a tombstone for a doubted value, and is about to be dropped."""
+        mine = self._store.get_stored(key)
+        return mine is not None and mine.stamp < their_stamp <= self._collected_until and self.covers(key, mine)
+
     def _is_old(self, entry: Entry) -> bool:
         # A fold needs all nodes, so one after the last sync is this node's own.
         is_own = write_of(entry)[1] in (self._store.node_id, FOLD_ORIGIN)

@@ -76,6 +76,11 @@ class _Verdict:
             f"{self.peer.node_id:016x} no longer remembers"
         )
 
+    def is_from_peer(self, sender: NodeMeta) -> bool:
+        """Returns whether `peer` has sent a message since the verdict. Earlier ones may have waited through a pause."""
+        has_kept_map = compat.history_of(sender).founded == compat.history_of(self.peer).founded
+        return sender.node_id == self.peer.node_id and sender.time >= self.peer.time and has_kept_map
+
     def log_removals(self) -> None:
         if self.logged_keys != self.doubt.removed_keys:
             self.logged_keys = self.doubt.removed_keys
@@ -110,10 +115,10 @@ class StalenessGuard:
         if not (verdict := self._latest_verdict):
             return ""
         when = datetime.fromtimestamp(verdict.at // MICROS, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
-        keys = verdict.doubt.removed_keys
+        keys, rest = verdict.doubt.removed_keys, ", and may still hold deleted ones" if self._verdict else ""
         return (
             f"at {when}, the node found that {verdict.cause}; it has removed {keys} {'key' if keys == 1 else 'keys'} "
-            "that its peers lack; see docs/runbook.md#a-pod-was-stale"
+            f"that its peers lack{rest}; see docs/runbook.md#a-pod-was-stale"
         )
 
     @property
@@ -126,9 +131,7 @@ class StalenessGuard:
         if not (verdict := self._verdict):
             return None
         # A sync with this node changes the history of the verdict's peer, but not what that peer knows.
-        has_kept_map = compat.history_of(peer).founded == compat.history_of(verdict.peer).founded
-        is_current = (peer.node_id == verdict.peer.node_id and has_kept_map) or self._is_stale(peer)
-        return verdict.doubt if is_current else None
+        return verdict.doubt if verdict.is_from_peer(peer) or self._is_stale(peer) else None
 
     @property
     def gc_watermark(self) -> UnixMicros:
@@ -292,6 +295,6 @@ class StalenessGuard:
     def _on_current_peer(self, verdict: _Verdict, peer: NodeMeta) -> None:
         verdict.heard_at = self._wall()
         verdict.doubt.extend(self._rules.remembers_since(self._sides(peer)[1]))
-        has_withdrawn_watermark = self.gc_watermark_of(verdict.peer).until and not self.gc_watermark_of(peer).until
-        if has_withdrawn_watermark or compat.had_clock_ahead(peer):
+        is_withdrawn = self.gc_watermark_of(verdict.peer).until and not self.gc_watermark_of(peer).until
+        if (is_withdrawn and verdict.is_from_peer(peer)) or compat.had_clock_ahead(peer):
             verdict.doubt.spare_ttls()

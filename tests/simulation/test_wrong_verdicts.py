@@ -139,6 +139,9 @@ def test_comparison_goes_on_when_the_peer_returns(order):
     cluster.stores[1].delete(KEYS[10:20])
     cluster.pass_seconds(2 * DAY)
     assert (cluster.bootstraps[0].is_ready, count(cluster, KEYS)) == (True, [200, 180])
+    assert (
+        "0 keys that its peers lack, and may still hold deleted ones" in cluster.exchanges[0].metadata.staleness.warning
+    )
     meet(cluster, order)
     assert (count(cluster, KEYS), count(cluster, [b"own"])) == ([180, 180], [1, 1])
 
@@ -167,6 +170,48 @@ def test_key_does_not_return_if_its_tombstone_ends_during_the_comparison(order):
     cluster.pass_seconds(1)
     meet(cluster, order)
     assert count(cluster, [b"deleted"]) == [0, 0, 0]
+
+
+def test_key_does_not_return_if_the_peer_lists_its_tombstone_and_then_drops_it():
+    cluster = pair([b"deleted"])
+    other = cluster.add()
+    cluster.stores[1].delete([b"deleted"])
+    cluster.pass_seconds(DAY - 200)
+    cluster.keep_in_sync(1, other, seconds=199)
+
+    def send(message):
+        if message.wants:
+            cluster.pass_seconds(5)
+        return over_the_wire(cluster.exchanges[1])(message)
+
+    cluster.exchanges[0].sync_with(send)
+    meet(cluster, (0, 1))
+    assert count(cluster, [b"deleted"]) == [0, 0, 0]
+
+
+def test_request_that_has_waited_through_the_pause_changes_no_doubt():
+    cluster = pair(KEYS)
+    log_in(cluster, seconds=30 * DAY)
+    waiting = cluster.exchanges[1].opening_message()
+    outdate_node_0(cluster, deleted=[KEYS[0], SESSIONS[0]])
+    give_verdict(cluster)
+    answer, _ = cluster.exchanges[0].answer(waiting)
+    assert not answer.completes_sync
+    meet(cluster, (0, 1))
+    assert (count(cluster, KEYS), count(cluster, SESSIONS)) == ([199, 199], [19, 19])
+
+
+def test_late_request_does_not_complete_the_peers_next_comparison():
+    cluster = pair(KEYS)
+    outdate_node_0(cluster, deleted=KEYS[:1])
+    give_verdict(cluster)
+    late = cluster.exchanges[1].ping_message()
+    late.entries = cluster.stores[1].get_all_stored([b"missed"])
+    cluster.pass_seconds(2)
+    for request in (cluster.exchanges[1].opening_message(), late):
+        cluster.exchanges[0].answer(request)
+    meet(cluster, (0, 1))
+    assert count(cluster, KEYS) == [199, 199]
 
 
 def test_vote_of_a_stale_node_has_no_doubted_value():

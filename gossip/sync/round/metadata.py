@@ -75,7 +75,7 @@ class Metadata:
             self.staleness.on_in_sync(result.peer, started)
 
     def on_answered(self, request: Message, reply: Message, started: UnixMicros, epoch: int) -> bool:
-        """Notes a peer's request and the answer. Returns whether this node now has all entries of the peer.
+        """Notes a peer's request and the answer. Returns whether this node has all entries of the peer, and no doubt.
 
         `started` is this node's latest timestamp before it answered, and `epoch` that of its `StalenessGuard`.
         """
@@ -84,12 +84,12 @@ class Metadata:
             return False
         if peer.fingerprint == reply.sender.fingerprint:
             self.staleness.on_in_sync(peer, started)
-            return True
         # The answer may get lost, so the peer may still lack this node's writes, or its whole map.
-        if is_complete and epoch == self.staleness.epoch and self.staleness.has_same_map(peer):
+        elif is_complete and epoch == self.staleness.epoch and self.staleness.has_same_map(peer):
             self.staleness.on_in_sync(peer, started=None)
-            return True
-        return False
+        else:
+            return False
+        return not self.staleness.doubt
 
     # For peers
 

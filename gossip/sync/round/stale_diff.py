@@ -35,6 +35,12 @@ class StaleDiffWriter(DiffWriter):
         # These wants answer a digest that was sent before the verdict. The next comparison finds the same keys.
         self.message.truncated |= bool(keys)
 
+    def _answer_key_digest(self, digest: KeyDigest) -> None:
+        super()._answer_key_digest(digest)
+        # The peer may drop a listed tombstone before the want arrives. Only another comparison shows that.
+        if any(self._doubt.may_miss_delete(key, theirs.stamp) for key, theirs in digest.keys.items()):
+            self.message.truncated = True
+
     def _add_key_digest(self, subtree: int, items: Items) -> None:
         if self._take_bytes(KEY_DIGEST_BYTES):
             self.message.key_digests.append(KeyDigest(subtree, {}, partial=True))

@@ -413,7 +413,7 @@ class Message:
     removed: int = 0
     """Number of entries that the sender has removed instead of adding them, because it is stale. Not sent."""
     completes_sync: bool = field(default=False, compare=False)
-    """In an answer: whether the sender now has all entries of the peer. Not sent."""
+    """In an answer: whether the sender now has all entries of the peer, and is not stale. Not sent."""
     child_hashes: dict[int, ChildHashes] = field(default_factory=dict)
     """The sender's child hashes for each large Merkle subtree that may differ between the nodes, by subtree number."""
     key_digests: list[KeyDigest] = field(default_factory=list)
