@@ -216,6 +216,7 @@ class Checks:
         if not result.in_sync:
             return
         other.copy.heard, one.unsynced = _latest(other.copy.heard, answered), set()
+        initiator.synced_at = responder.synced_at = self._timeline.now
         if result.requests == 1:  # otherwise, the responder can't know that its last answer has arrived
             other.unsynced = set()
         other.copy.answered.append(other.copy.heard)

@@ -18,7 +18,7 @@ class Excuse(Enum):
         "If a clock is an hour behind, the TTLs that its pod sets or renews end an hour early",
     )
     STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
-    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "If several pods share the wrong clock, TTLs can end early in all pods."
+    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "if several pods share the wrong clock, or are cut off with its pod"
     SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"
 
     # For a deleted key that returns, or a needless verdict

@@ -347,8 +347,9 @@ class Life(logging.Handler):
         raise Violation("no recovery", "the pods' maps differ")
 
     def _undo_rename(self):
-        """Goes back to the name of the oldest ready pod, as the log of a stalled rollout advises."""
-        oldest = next((pod for pod in self._deployment.active_pods if pod.is_ready), None)
+        """Goes back to the name of the oldest pod with the map, as the log of a stalled rollout advises."""
+        ready = (pod for pod in self._deployment.active_pods if pod.is_ready)
+        oldest = min(ready, key=lambda pod: bool(pod.sidecar.bootstrap.incomplete_reason), default=None)
         if oldest and oldest.template.cluster_name != self._deployment.template.cluster_name:
             self._apply(oldest.template)
 

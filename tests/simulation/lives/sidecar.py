@@ -38,6 +38,8 @@ class Sidecar(Process):
         self.has_crashed = self.has_been_ready = False
         self.shared_leads = set()
         """The leads of its wrong clocks with which a peer has agreed."""
+        self.synced_at = 0.0
+        """When it last had the same entries as a peer, on the monotonic clock."""
         self.successor = None
         """The sidecar to which it has handed its entries over."""
         self.peer = None

@@ -40,8 +40,8 @@ class Survival:
         self._timeline, self._excuse = timeline, excuse
         self._sidecars = []
         self._writes = {}
-        self._expired_early = defaultdict(set)
-        """By key: the sidecars at which a clock that was ahead has expired it, and that lack it since."""
+        self._expired_early = defaultdict(dict)
+        """By key and sidecar: since when that lacks the key, because its clock was ahead."""
         self._ever_held = defaultdict(set)
         """By value: the sidecars that have held it, with any TTL."""
         self._shortened = set()
@@ -80,12 +80,12 @@ class Survival:
             return
         if write.is_in(entry):
             write.holders.add(sidecar)
-            self._expired_early[key].discard(sidecar)
+            self._expired_early[key].pop(sidecar, None)
             write.removals.pop(sidecar, None)
         elif sidecar in write.holders:
             excuse = self._excuse_for_removal(sidecar, key, write, old, entry)
             if excuse is Excuse.EXPIRY_BY_OWN_CLOCK:
-                self._expired_early[key].add(sidecar)
+                self._expired_early[key][sidecar] = self._timeline.now
             elif not excuse:
                 write.removals[sidecar] = sidecar.peer
             self._lose_copy(sidecar, key, write, excuse)
@@ -100,8 +100,9 @@ class Survival:
         if entry:
             is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
             return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
-        if sidecars := self._expired_early[key]:
-            return Excuse.GROUP_WITH_WRONG_CLOCK if any(each.shared_leads for each in sidecars) else None
+        if lacking := self._expired_early[key]:
+            is_group = any(each.shared_leads or each.synced_at > since for each, since in lacking.items())
+            return Excuse.GROUP_WITH_WRONG_CLOCK if is_group else None
         # A renewal can't save a value that has never left its side.
         ever_held = self._ever_held[write.value]
         was_shared = len(write.holders | write.former_holders if sidecar.peer in ever_held else ever_held) > 1
