@@ -63,8 +63,10 @@ class _Truth:
     """Whether it has turned out stale in this step."""
     values: set = field(default_factory=set)
     tombstones: set = field(default_factory=set)
-    unsynced: set = field(default_factory=set)
-    """The keys that its own clients have written since it last had the same entries as a peer."""
+    unsynced: dict = field(default_factory=dict)
+    """When its own clients wrote each key, since the opening of the last comparison that left it equal to a peer."""
+    opened_at: float = 0
+    """When it last opened a comparison."""
     values_at_stop: set | None = None
     answers: dict = field(default_factory=dict)
     """By sidecar: its `heard` when it last answered this one."""
@@ -104,13 +106,18 @@ class Checks:
     def watch(self, sidecar):
         self._truths[sidecar] = _Truth(_Copy(self._timeline.age, self._timeline.now, len(self.maps)))
         sidecar.store.on_change(lambda key, old, new: self._on_change(sidecar, key, new))
-        on_sync = sidecar.bootstrap.on_sync
+        protocol = sidecar.node.sync.protocol
+        opening_message, on_sync = protocol.opening_message, sidecar.bootstrap.on_sync
+
+        def note_opening():
+            self._truths[sidecar].opened_at = self._timeline.age
+            return opening_message()
 
         def note_sync(address, result):
             self._on_sync(sidecar, sidecar.peer, result)
             on_sync(address, result)
 
-        sidecar.bootstrap.on_sync = note_sync
+        protocol.opening_message, sidecar.bootstrap.on_sync = note_opening, note_sync
 
     def values_of(self, sidecar):
         return self._truths[sidecar].values
@@ -185,7 +192,7 @@ class Checks:
             first, _ = self._holders[key].get(sidecar, (age, None))
             self._holders[key][sidecar] = first, math.inf
             if entry.origin == sidecar.store.node_id:
-                truth.unsynced.add(key)
+                truth.unsynced[key] = age
             elif not truth.is_ready:
                 self._on_copied(truth.copy, sidecar.peer)
             if truth.is_ready and (key in truth.seen_deletes or key in truth.copy.settled_deletes):
@@ -215,10 +222,11 @@ class Checks:
             one.copy.answered.clear()
         if not result.in_sync:
             return
-        other.copy.heard, one.unsynced = _latest(other.copy.heard, answered), set()
+        other.copy.heard = _latest(other.copy.heard, answered)
         initiator.synced_at = responder.synced_at = self._timeline.now
-        if result.requests == 1:  # otherwise, the responder can't know that its last answer has arrived
-            other.unsynced = set()
+        # After further requests, the responder can't know that its last answer has arrived.
+        for truth in (one, other) if result.requests == 1 else (one,):
+            truth.unsynced = {key: at for key, at in truth.unsynced.items() if at >= one.opened_at}
         other.copy.answered.append(other.copy.heard)
         settled = one.copy.settled_deletes | other.copy.settled_deletes
         if one.is_ready and other.is_ready:

@@ -113,14 +113,17 @@ class Survival:
         for key, write in self._live_writes():
             write.removals.pop(sidecar, None)
             if sidecar in write.holders:
-                self._lose_copy(sidecar, key, write, self._excuse_for_exit(sidecar, write))
+                self._lose_copy(sidecar, key, write, self._excuse_for_exit(sidecar, key, write))
 
-    def _excuse_for_exit(self, sidecar, write):
+    def _excuse_for_exit(self, sidecar, key, write):
         now, settings = self._timeline.now, sidecar.settings
         if sidecar.has_crashed or (sidecar.successor in write.former_holders and sidecar.successor.has_crashed):
             return Excuse.CRASH_OF_LAST_HOLDER
         if write.has_wrong_time:
             return Excuse.STOP_BEFORE_CLOCK_REPAIR
+        theirs = sidecar.successor and sidecar.successor.store.get_stored(key)
+        if key in self._wrongly_timed and theirs and theirs.stamp > sidecar.store.get_stored(key).stamp:
+            return Excuse.WRITE_BY_WRONG_CLOCK
         if any(self._could_take_over(other, sidecar, now - HANDOVER_SECONDS) for other in self._sidecars):
             return None
         if now - sidecar.pod.deleted_at >= 0.9 * settings.stop_seconds:
