@@ -7,6 +7,11 @@
 {{- $env := dict "CLIENT_HOST" "127.0.0.1" "CLIENT_PORT" $port "CLIENT_TOKEN_FILE" "" -}}
 {{- $pod := $values.seedHookPodSpec | default dict -}}
 {{- $waits := include "gossipcar.waitsForSuccessor" . -}}
+{{- /* Unless the node is process 1, the preStop hook can't end a needless wait, which could fail the upgrade. */ -}}
+{{- if or $pod.shareProcessNamespace $pod.hostPID -}}
+  {{- $waits = "" -}}
+  {{- $_ := set $env "WAIT_FOR_SUCCESSOR" "off" -}}
+{{- end -}}
 {{- /* This pod may be the last one with the map, so its grace period allows for a raised STOP_SECONDS. */ -}}
 {{- if and $waits (not (hasKey $pod "terminationGracePeriodSeconds")) -}}
   {{- $pod = set (deepCopy $pod) "terminationGracePeriodSeconds" 120 -}}
@@ -47,9 +52,9 @@ spec:
         {{- include "gossipcar.container" (dict "root" . "env" $env) | nindent 8 }}
           {{- /*
           At zero replicas, no peer has sent entries, so there is no map to keep. A first signal here makes the
-          kubelet's the second, which ends the wait. The node must be process 1 for that.
+          kubelet's the second, which ends the wait.
           */}}
-          {{- if and $waits (not (or $pod.shareProcessNamespace $pod.hostPID)) }}
+          {{- if $waits }}
           lifecycle:
             preStop:
               exec:

@@ -231,6 +231,8 @@ gossipcar:
         ("WAIT_FOR_SUCCESSOR: 'on', STOP_SECONDS: 1h", "terminationGracePeriodSeconds: 3605", ("on", 3605)),
         ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 10", ("on", 10)),
         ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 0", ("on", 0)),
+        ("WAIT_FOR_SUCCESSOR: 'on'", "shareProcessNamespace: true", ("off", None)),
+        ("WAIT_FOR_SUCCESSOR: 'on'", "hostPID: true", ("off", None)),
     ],
 )
 def test_seed_hook_waits_for_a_successor_like_the_install(env, pod_spec, expected, tmp_path):
@@ -240,6 +242,7 @@ def test_seed_hook_waits_for_a_successor_like_the_install(env, pod_spec, expecte
     pod = job["spec"]["template"]["spec"]
     environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
     assert (environ.get("WAIT_FOR_SUCCESSOR"), pod.get("terminationGracePeriodSeconds")) == expected
+    assert ("lifecycle" in pod["initContainers"][0]) == (expected[0] in ("on", "true"))
 
 
 def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
