@@ -11,6 +11,7 @@ spec:
         app: greeter
         gossipcar: greeter-peers # pods with this label share a map
     spec:
+      terminationGracePeriodSeconds: 45 # for preStop, the running requests, and then 30 s for the sidecar
       securityContext:
         sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "0"}] # for port 80 without root
       volumes:
@@ -22,6 +23,8 @@ spec:
           env: [{name: HOST, value: 0.0.0.0}] # it finds the sidecar at http://localhost:80
           ports: [{name: http, containerPort: 8000}]
           readinessProbe: {tcpSocket: {port: http}, periodSeconds: 2}
+          lifecycle:
+            preStop: {exec: {command: [sleep, "5"]}} # the Service still sends requests to a stopping pod for a moment
       initContainers:
         - name: gossipcar
           image: gossipcar:latest

@@ -20,7 +20,7 @@ from gossip.client import Client
 from gossip.client.testing import gossipcar  # noqa: F401
 from tests.packaging.docs.kubernetes_api import KubernetesApi
 from tests.packaging.docs.markdown import DOCS, Example, examples_of
-from tests.packaging.manifests.documented import render_example, with_components, write_chart
+from tests.packaging.manifests.documented import copy_example_chart, render_example, with_components
 from tests.packaging.manifests.manifest import Document, kubectl_or_skip, load, only, parse
 from tests.support.cluster import are_in_sync
 from tests.support.commands import run_command
@@ -303,7 +303,7 @@ def test_security(cluster: Cluster) -> None:
         wait_until(lambda: "node is up" in node.log, what="a node with TLS")
 
 
-@pytest.mark.parametrize(("page", "write_files"), [("kustomize", render_example), ("helm", write_chart)])
+@pytest.mark.parametrize(("page", "write_files"), [("kustomize", render_example), ("helm", copy_example_chart)])
 def test_files_of_the_page_render_as_it_shows(page, write_files, tmp_path: Path) -> None:
     (example,) = examples_of(f"install/{page}")
     program(example.program)

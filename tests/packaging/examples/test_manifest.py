@@ -5,7 +5,9 @@ from tests.support.nodes import ROOT
 
 def test_manifest_has_the_installs_block_with_a_small_map():
     deployment, *objects, _ = parse((ROOT / "examples/greeter.yaml").read_text())
-    pod = {"containers": deployment["spec"]["template"]["spec"]["containers"]}
+    pod = {
+        name: deployment["spec"]["template"]["spec"][name] for name in ("containers", "terminationGracePeriodSeconds")
+    }
     bare = deployment | {
         "spec": deployment["spec"] | {"template": {"metadata": {"labels": {"app": "greeter"}}, "spec": pod}}
     }

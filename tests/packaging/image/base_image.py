@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
-TOOLS = ("sh", "grep", "chmod", "rm", "sed")
+TOOLS = ("sh", "grep", "chmod", "rm", "sed", "sleep")
 """Programs that the Dockerfile and the tests use, besides Python and pip."""
 
 LIBRARIES = "/usr/local/lib"

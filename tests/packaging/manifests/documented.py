@@ -2,6 +2,7 @@
 
 import copy
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -10,7 +11,7 @@ from tests.packaging.docs.markdown import EXAMPLES, README, text_of
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
 from tests.support.nodes import ROOT
 
-HELM = KUSTOMIZE.with_name("helm")
+HELM, EXAMPLE_CHART = KUSTOMIZE.with_name("helm"), ROOT / "examples" / "helm"
 INSTALL_PAGE, KUSTOMIZE_PAGE, HELM_PAGE = (text_of(f"install/{name}") for name in ("kubernetes", "kustomize", "helm"))
 FLAGS_PAGE = text_of("use/flags")
 _TLS = text_of("operate/security#tls-between-pods")
@@ -29,7 +30,8 @@ def commands(page: str, word: str) -> list[str]:
 BLOCK, BLOCK_OBJECTS = _blocks("yaml", text_of("install/kubernetes#install"))
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
 KUSTOMIZATION, DEPLOYMENT = _blocks("yaml", KUSTOMIZE_PAGE)
-HELM_CHART, HELM_TEMPLATE, HELM_VALUES, HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
+HELM_SETUP, HELM_PROOF = (commands(HELM_PAGE, word) for word in ("helm install", "doctor"))
+HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
 HELM_SEED, HELM_HOOK, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
 (HELM_FLAGS,) = _blocks("json", FLAGS_PAGE)
 BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = _blocks("yaml", text_of("use/sessions-and-cache"))
@@ -44,6 +46,15 @@ TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
 (AUTOSCALER,) = _blocks("yaml", text_of("operate/keep-the-map"))
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 GREETER = commands(EXAMPLES.read_text(), "greeter.yaml")
+
+HELM_TEMPLATE = "---\n".join(
+    (EXAMPLE_CHART / "templates" / name).read_text() for name in ("deployment.yaml", "gossipcar.yaml")
+)
+"""The example chart's templates, without the hook and the application's Service."""
+
+_SESSION_VALUES = (EXAMPLE_CHART / "values.yaml").read_text().replace(" 4Mi", " 64Mi").replace("# REDIS_", "REDIS_")
+HELM_VALUES = re.sub(r"  seed.*\n", "", _SESSION_VALUES)
+"""The example chart's values, changed for sessions as their comments say, and without flags."""
 
 
 def paste_block(workload: Document, name: str = "shop") -> list[Document]:
@@ -79,15 +90,33 @@ def copy_components(folder: Path) -> None:
     subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
 
 
+def edit(path: Path, old: str, new: str) -> None:
+    """Replaces a text that the file must have."""
+    assert old in path.read_text(), f"{path} lacks {old!r}"
+    path.write_text(path.read_text().replace(old, new))
+
+
+def copy_example_chart(folder: Path, name: str = "shop") -> str:
+    """Copies the whole example chart, with the library, the values for sessions and a new name. Returns its path."""
+    _start_chart(folder, name, _SESSION_VALUES)
+    shutil.copytree(EXAMPLE_CHART / "templates", folder / "templates")
+    shutil.copy(EXAMPLE_CHART / "flags.json", folder)
+    return str(folder)
+
+
 def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES, name: str = "shop") -> str:
-    """Writes an application's Helm chart that uses the library chart as the manual says. Returns the chart's path."""
-    command = commands(HELM_PAGE, "cp -R")[-1]
-    subprocess.run(["sh", "-c", command.replace("../shop", '"$0"'), folder], cwd=ROOT, check=True)
-    (folder / "Chart.yaml").write_text(HELM_CHART.replace("name: shop", f"name: {name}"))
-    (folder / "values.yaml").write_text(values)
+    """Writes a chart with the library and a single template. Returns the chart's path."""
+    _start_chart(folder, name, values)
     (folder / "templates").mkdir()
     (folder / "templates" / "deployment.yaml").write_text(template)
     return str(folder)
+
+
+def _start_chart(folder: Path, name: str, values: str) -> None:
+    shutil.copytree(HELM, folder / "charts" / "gossipcar")
+    shutil.copy(EXAMPLE_CHART / "Chart.yaml", folder)
+    edit(folder / "Chart.yaml", "name: greeter", f"name: {name}")
+    (folder / "values.yaml").write_text(values)
 
 
 def render_example(folder: Path, kustomization: str = KUSTOMIZATION, deployment: str = DEPLOYMENT) -> Manifest:

@@ -52,8 +52,9 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path, values, c
     (spreading,) = load().pod["topologySpreadConstraints"]
     selector = {"labelSelector": {"matchLabels": {"gossipcar": "shop-peers"}}}
     assert release.pod.pop("topologySpreadConstraints") == [spreading | selector]
-    assert release.pod == {name: kustomized.pod[name] for name in release.pod}
-    assert release.pod.keys() == {"securityContext", "initContainers", "containers", "volumes"}
+    for name in ("securityContext", "initContainers", "volumes"):
+        assert release.pod.pop(name) == kustomized.pod[name]
+    assert release.pod.keys() == {"terminationGracePeriodSeconds", "containers"}
 
 
 @pytest.mark.parametrize(

@@ -93,7 +93,7 @@ def test_map_size_sets_the_limit_of_the_map_and_the_memory(tmp_path):
 
 def test_explicit_resources_win_over_map_size(tmp_path):
     rows = re.findall(r"^\| `(\w+)` \| `(.*)` \| (\w+) \| (\w+) \|$", HELM_PAGE, re.MULTILINE)
-    assert len(rows) == 4
+    assert len(rows) == 3
     rows += [
         ("128Mi", "{requests: {memory: 192Mi}, limits: {memory: 448Mi}}", "192Mi", "448Mi"),
         ("128Mi", "{requests: {cpu: 1}, limits: {cpu: 1}}", "384Mi", "832Mi"),

@@ -9,14 +9,14 @@ This program starts a Docker engine, so it needs root, but neither a network nor
 
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 from gossip import __version__
 from tests.packaging.image.engine import Engine
-from tests.packaging.manifests.documented import GREETER
-from tests.support.nodes import ROOT
+from tests.packaging.manifests.documented import GREETER, HELM_SETUP
 from tests.support.releases import RELEASES, write_release
 
 TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
@@ -25,9 +25,20 @@ TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
 PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 """Today's image under the name in the docs. It is loaded into the machines, so nothing is pulled."""
 
-BUILD_GREETER = f"{GREETER[0]} && {GREETER[1].partition(' && ')[0]}"
-
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'
+
+GOLANG = "FROM python:3.13-slim\nCOPY go /go\nENV GOROOT=/go GOCACHE=/tmp/go PATH=/go/bin:/bin\n"
+
+
+def build_greeter(engine: Engine, folder: Path) -> list[str]:
+    """Builds the Go example by the manual's commands, on replacements for its two base images. Returns its tags."""
+    go_root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
+    shutil.copytree(go_root, folder / "go", ignore=shutil.ignore_patterns("test", "testdata", "*.a"))
+    (folder / "Dockerfile").write_text(GOLANG)
+    engine.run(f"docker build -t golang:1 {folder} && docker tag python:3.13-slim busybox:1")
+    builds = HELM_SETUP[1].replace(" --push", ""), GREETER[0].partition(" && ")[0]
+    engine.run(" && ".join(builds))
+    return [build.split()[3] for build in builds]
 
 
 def main(archive: Path, releases: dict[str, str]) -> None:
@@ -45,8 +56,7 @@ def main(archive: Path, releases: dict[str, str]) -> None:
             engine.run(f"docker build -t {tag} {source}")
         tags = ["gossipcar:latest", PUBLISHED, "pause:latest", *releases.values()]
         if releases:
-            engine.run(f"cd {shutil.copytree(ROOT / 'examples', Path(folder, 'examples')).parent} && {BUILD_GREETER}")
-            tags.append("greeter:latest")
+            tags += build_greeter(engine, Path(folder, "golang"))
         engine.run(f"docker save -o {archive.resolve()} {' '.join(tags)}")
 
 

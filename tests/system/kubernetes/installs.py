@@ -5,15 +5,17 @@ from pathlib import Path
 
 import yaml
 
-from tests.packaging.manifests.documented import HELM_TEMPLATE, TLS_VALUES, paste_block, paste_tls, write_chart
+from tests.packaging.manifests.documented import TLS_VALUES, copy_example_chart, paste_block, paste_tls
 from tests.packaging.manifests.manifest import helm
 from tests.system.kubernetes.application import PROGRAM, Application
 from tests.system.kubernetes.images import PUBLISHED
 
-IDLE = json.dumps(["python", "-c", "import signal as s, sys; s.signal(s.SIGTERM, lambda *_: sys.exit()); s.pause()"])
-"""The command of a container that does nothing until SIGTERM."""
-
-_APP = {"image": PUBLISHED, "command": ["python", "-c", PROGRAM], "env": [{"name": "WAIT", "value": "redis"}]}
+_APP = {
+    "name": "app",
+    "image": PUBLISHED,
+    "command": ["python", "-c", PROGRAM],
+    "env": [{"name": "WAIT", "value": "redis"}],
+}
 
 _REDIS_CLIENT = """
 import socket, sys
@@ -64,7 +66,7 @@ class Block(Install):
 
     def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
         """`waits` is WAIT_FOR_SUCCESSOR."""
-        template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [{"name": "app", **_APP}]}}
+        template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [_APP]}}
         spec = {"replicas": 3, "selector": {"matchLabels": {"app": self.name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": self.name}, "spec": spec}
         documents = paste_block(deployment, self.name)
@@ -78,20 +80,20 @@ class Block(Install):
 
 
 class Chart(Install):
-    """The release `live` of the chart of docs/install/helm.md."""
+    """The release `live` of the example chart, with `shop.py` in place of the greeter."""
 
     def __init__(self, application: Application, name: str, folder: Path, *options: str) -> None:
         """`options` are Helm's, such as `--set`."""
         super().__init__(application, f"live-{name}")
-        container = HELM_TEMPLATE[HELM_TEMPLATE.index("- name: shop") : HELM_TEMPLATE.index("\n      volumes:")]
-        template = HELM_TEMPLATE.replace(container, f"- {json.dumps({'name': 'app', **_APP})}")
-        self._chart, self._tls_values = write_chart(folder / name, template, name=name), folder / "tls.yaml"
+        self._chart, self._tls_values = copy_example_chart(folder / name, name), folder / "tls.yaml"
+        template = folder / name / "templates" / "deployment.yaml"
+        template.write_text(f"{template.read_text().partition(' containers:')[0]} containers: [{json.dumps(_APP)}]\n")
         self._tls_values.write_text(TLS_VALUES)
         self._options = options
 
     def apply(self, tls: bool = False, waits: str = "on", cpu_limit: str = "") -> None:
-        """`waits` is WAIT_FOR_SUCCESSOR."""
-        options = [*self._options, f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
+        """Starts a rollout, without waiting for the seed hook. `waits` is WAIT_FOR_SUCCESSOR."""
+        options = [*self._options, "--no-hooks", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []
         helm("upgrade", "--install", "live", self._chart, "-n", self._application.namespace, *options)

@@ -10,18 +10,15 @@ from tests.packaging.manifests.documented import (
     BLOCK_SETUP,
     HELM,
     HELM_FLAGS,
-    HELM_HOOK,
     HELM_PAGE,
-    HELM_SEED,
-    HELM_TEMPLATE,
-    HELM_VALUES,
     commands,
-    write_chart,
+    copy_example_chart,
+    edit,
 )
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED, TAGS
-from tests.system.kubernetes.installs import IDLE, Install
+from tests.system.kubernetes.installs import Install
 
 pytestmark = pytest.mark.release
 
@@ -32,14 +29,12 @@ SESSIONS = range(300)
 
 def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     chart, library = tmp_path / "shop", tmp_path / "shop" / "charts" / "gossipcar"
-    template = HELM_TEMPLATE.replace("image: shop:1", f"image: {PUBLISHED}\n          command: {IDLE}")
-    write_chart(chart, template, (HELM_VALUES + HELM_SEED).replace(PUBLISHED, TAGS["0.12.0"]))
+    values, flags = chart / "values.yaml", chart / "flags.json"
+    copy_example_chart(chart)
+    edit(values, PUBLISHED, TAGS["0.12.0"])
     write_release("0.12.0", tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)
-
-    def edit(name, old, new):
-        (chart / name).write_text((chart / name).read_text().replace(old, new))
 
     with Application("helm") as application:
 
@@ -55,7 +50,7 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
         def doctor(release):
             return application.run("exec", f"deployment/{release}-shop", "-c", "gossipcar", "--", "gossipcar", "doctor")
 
-        (chart / "flags.json").write_text(HELM_FLAGS)
+        flags.write_text(HELM_FLAGS)
         run(BLOCK_SETUP[1])
         run("helm upgrade --install live . --wait")
         blue = Install(application, "blue-shop")
@@ -63,13 +58,12 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
         check("blue", "20")
 
         shutil.copytree(HELM, library, dirs_exist_ok=True)
-        edit("values.yaml", TAGS["0.12.0"], PUBLISHED)
-        (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
+        edit(values, TAGS["0.12.0"], PUBLISHED)
         run(BLOCK_SETUP[1])  # a deploy script repeats it
         run(UPGRADE)
         check("blue", "20")
 
-        edit("flags.json", "20", "30")
+        edit(flags, "20", "30")
         run(UPGRADE)
         check("blue", "30")
         run(ROLL_BACK)
@@ -83,8 +77,8 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
         run(UPGRADE.replace(" --wait", " --wait --force-conflicts"))
         check("blue", "30")
 
-        edit("values.yaml", "{{ .Release.Name }}-{{ .Chart.Name }}-peers", "blue-shop-peers")
-        edit("flags.json", "30", "40")
+        edit(values, "{{ .Release.Name }}-{{ .Chart.Name }}-peers", "blue-shop-peers")
+        edit(flags, "30", "40")
         run(BLUE_GREEN[0])
         check("green", "30")
         run("\n".join(BLUE_GREEN[1:]))

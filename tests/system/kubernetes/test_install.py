@@ -10,10 +10,10 @@ import yaml
 
 from tests.packaging.manifests.documented import (
     BLOCK_SETUP,
-    HELM_TEMPLATE,
     KUSTOMIZATION,
     copy_components,
-    write_chart,
+    copy_example_chart,
+    edit,
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, helm
 from tests.support.nodes import ROOT
@@ -21,6 +21,7 @@ from tests.support.releases import write_release
 from tests.system.kubernetes.application import NAME, Application, manifest, wait_until
 from tests.system.kubernetes.faults import switch_dns
 from tests.system.kubernetes.images import PUBLISHED, TAGS
+from tests.system.kubernetes.installs import Install
 
 pytestmark = pytest.mark.release
 
@@ -151,20 +152,24 @@ spec:
 """
 
 
-def test_two_helm_releases_with_a_hook_have_separate_maps(namespace, tmp_path):
-    lines = ["image: gossipcar:latest", "imagePullPolicy: IfNotPresent", f"command: {json.dumps(IDLE)}"]
-    template = HELM_TEMPLATE.replace("image: shop:1", "\n          ".join(lines)).replace("replicas: 3", "replicas: 2")
-    chart = write_chart(tmp_path, f"{template}---{HOOK}")
-    for release in ("red", "blue"):
-        helm("install", release, chart, "-n", namespace.name)
-    namespace.wait("red-shop", "blue-shop")
-    assert namespace.redis(namespace.pods("red-shop")[0], "SET session bob") == "+OK"
-    helm("upgrade", "red", chart, "-n", namespace.name)
-    assert namespace.redis(namespace.pods("red-shop")[0], "GET migrated") == "2"
-    assert (namespace.sessions("red-shop"), namespace.sessions("blue-shop")) == (["bob", "bob"], [MISSING, MISSING])
-    helm("uninstall", "blue", "-n", namespace.name)
-    namespace.run("get", "service", "red-shop-peers")
-    helm("uninstall", "red", "-n", namespace.name)
+def test_two_helm_releases_with_a_hook_have_separate_maps(tmp_path):
+    chart = copy_example_chart(tmp_path)
+    edit(tmp_path / "templates" / "deployment.yaml", "replicas: 3", "replicas: 2")
+    (tmp_path / "templates" / "migration.yaml").write_text(HOOK)
+    with Application("releases") as application:
+        application.shell(CREATE_SECRET)
+        for release in ("red", "blue"):
+            helm("install", release, chart, "-n", application.namespace)
+        red, blue = Install(application, "red-shop"), Install(application, "blue-shop")
+        red.wait()
+        blue.wait()
+        assert red.redis("SET session bob") == ["+OK"]
+        helm("upgrade", "red", chart, "-n", application.namespace)
+        assert red.redis("GET migrated") == ["2"]
+        sessions = [each.redis("GET session", pod=pod)[0] for each in (red, blue) for pod in each.pod_names()]
+        assert sessions == ["bob", "bob", MISSING, MISSING]
+        helm("uninstall", "blue", "-n", application.namespace)
+        application.run("get", "service", "red-shop-peers")
 
 
 def test_evicting_the_old_pods_of_a_stalled_rollout_leaves_no_deadlock(tmp_path):

@@ -14,15 +14,13 @@ from tests.packaging.manifests.documented import (
     HELM_FLAGS,
     HELM_HOOK,
     HELM_PAGE,
-    HELM_SEED,
-    HELM_TEMPLATE,
-    HELM_VALUES,
     commands,
-    write_chart,
+    copy_example_chart,
+    edit,
 )
 from tests.system.kubernetes.application import Application, kubectl, wait_until
 from tests.system.kubernetes.images import PUBLISHED
-from tests.system.kubernetes.installs import IDLE, Install
+from tests.system.kubernetes.installs import Install
 
 pytestmark = pytest.mark.release
 
@@ -30,16 +28,16 @@ JOB = "job/live-shop-peers-seed"
 MACHINES = "--selector=kubernetes.io/hostname"
 SESSIONS = range(100)
 UPGRADE, ROLL_BACK = (command.partition(" #")[0] for command in commands(HELM_PAGE, "helm rollback"))
-NEVER_READY = "readinessProbe: {tcpSocket: {port: 8000}}"
 
+IDLE = json.dumps(["python", "-c", "import signal as s, sys; s.signal(s.SIGTERM, lambda *_: sys.exit()); s.pause()"])
 GATE = f"\n        - {{name: gate, image: {PUBLISHED}, command: {IDLE}}}\n      containers:"
 GATED_HOOK = f'{{{{ include "gossipcar.seedHook" . | replace "\\n      containers:" {json.dumps(GATE)} }}}}'
 """The hook with an init container after its sidecar, which holds the import back until it gets SIGTERM."""
 
 
 def install(application, chart, replicas, hook):
-    template = HELM_TEMPLATE.replace("image: shop:1", f"image: {PUBLISHED}\n          command: {IDLE}")
-    write_chart(chart, template.replace("replicas: 3", f"replicas: {replicas}"), HELM_VALUES + HELM_SEED)
+    copy_example_chart(chart)
+    edit(chart / "templates" / "deployment.yaml", "replicas: 3", f"replicas: {replicas}")
     (chart / "templates" / "flags.yaml").write_text(hook)
     (chart / "flags.json").write_text(HELM_FLAGS)
     application.shell(f"{BLOCK_SETUP[1]}\nhelm install live . --wait", chart)
@@ -104,8 +102,7 @@ def test_flags_equal_the_file_of_the_running_revision(tmp_path):
         check(application, good)
 
         # A release whose application crashes, and whose sidecar spreads a new flag
-        (template,) = (path for path in (tmp_path / "templates").iterdir() if IDLE in path.read_text())
-        template.write_text(template.read_text().replace(IDLE, "[python, -c, crash]\n          " + NEVER_READY))
+        edit(tmp_path / "templates" / "deployment.yaml", "env:", "command: [sh, -c, exit 1]\n          env:")
         with ThreadPoolExecutor() as pool:
             upgrade = pool.submit(ship, {**bad, "flags/crash": "on"}, f"{UPGRADE} --rollback-on-failure --timeout=60s")
             wait_until(lambda: shop.redis("GET flags/crash") == ["on"], 60, "the flag of the failing release")

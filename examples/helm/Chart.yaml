@@ -1,0 +1,6 @@
+apiVersion: v2
+name: greeter
+description: A service whose pods share a Gossipcar map. docs/install/helm.md shows how to install and copy it.
+version: 1.0.0
+dependencies:
+  - {name: gossipcar, version: "*", repository: "file://../../deploy/helm"}

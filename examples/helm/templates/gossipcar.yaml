@@ -1,0 +1,5 @@
+{{ include "gossipcar.service" . }}
+---
+{{ include "gossipcar.podDisruptionBudget" . }}
+---
+{{ include "gossipcar.seedConfigMap" . }}

@@ -1,0 +1,14 @@
+image: registry.example.com/greeter:1.0.0
+
+gossipcar: # deploy/helm/values.yaml lists all values
+  image: registry.example.com/gossipcar:0.13.0
+  serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
+  secretName: gossipcar-peers # create this Secret once, and keep it
+  mapSize: 4Mi # for flags, presence and rate limits; for sessions, start with 64Mi
+  # cachePrefixes: ["db1:", "cache/"] # set it if a cache shares the map with sessions; keep the quotes
+  seedFile: flags.json
+  seedPrune: [config/, flags/] # an upgrade deletes the keys under these prefixes that the file lacks
+  env:
+    CLIENT_PORT: 80 # change it, say to 8080, if your application has port 80
+    # REDIS_PORT: 6379 # for Redis clients, at redis://localhost:6379
+    WAIT_FOR_SUCCESSOR: "on" # the last pod keeps the map until its replacement has copied it

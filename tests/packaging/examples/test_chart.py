@@ -1,0 +1,49 @@
+"""The chart in `examples/helm`, as docs/install/helm.md installs and copies it."""
+
+import shutil
+
+import pytest
+
+from gossip import __version__
+from tests.packaging.manifests.documented import EXAMPLE_CHART, HELM, HELM_HOOK, HELM_PROOF, HELM_SETUP
+from tests.packaging.manifests.manifest import helm, only, parse, schema_errors
+from tests.support.commands import run
+
+
+@pytest.fixture(scope="module")
+def copy(tmp_path_factory):
+    """The chart outside the clone, after an install has fetched its dependency."""
+    clone = tmp_path_factory.mktemp("clone")
+    shutil.copytree(HELM, clone / "deploy" / "helm")
+    chart = shutil.copytree(EXAMPLE_CHART, clone / "examples" / "helm")
+    helm("template", str(chart), "--dependency-update")
+    return str(shutil.move(chart, tmp_path_factory.mktemp("repository")))
+
+
+def pod_of(kind, documents):
+    return only(kind, documents)["spec"]["template"]["spec"]
+
+
+def test_copy_is_valid_and_uses_the_images_and_the_secret_of_the_six_commands(copy):
+    helm("lint", "--strict", copy)
+    documents = parse(helm("template", "live", copy))
+    assert schema_errors(documents) == []
+    pod = pod_of("Deployment", documents)
+    (sidecar,), (greeter,) = pod["initContainers"], pod["containers"]
+    build_sidecar, build_greeter, create_secret, _, _, _ = map(str.split, HELM_SETUP + HELM_PROOF)
+    assert sidecar["image"] == build_sidecar[4] == f"registry.example.com/gossipcar:{__version__}"
+    assert greeter["image"] == build_greeter[4]
+    assert pod["volumes"][0]["secret"] == {"secretName": create_secret[4]}
+    environ = {variable["name"]: variable.get("value") for variable in sidecar["env"]}
+    assert (environ["MAX_STORE_BYTES"], environ.get("UNKNOWN_CHART_VALUES")) == ("4194304", None)
+    assert pod_of("Job", documents)["containers"][0]["args"][4:] == ["--prune=config/", "--prune=flags/"]
+
+
+def test_application_follows_the_sidecars_port(copy):
+    pod = pod_of("Deployment", parse(helm("template", copy, "--set=gossipcar.env.CLIENT_PORT=8080")))
+    assert {"name": "GOSSIPCAR_URL", "value": "http://localhost:8080"} in pod["containers"][0]["env"]
+
+
+def test_flags_are_a_valid_seed_file_with_the_manuals_hook():
+    assert run(["import", "--check", f"{EXAMPLE_CHART}/flags.json"], {})[0] == 0
+    assert HELM_HOOK.splitlines()[1:] == (EXAMPLE_CHART / "templates" / "flags.yaml").read_text().splitlines()
