@@ -1,8 +1,8 @@
 """Measures how fast an empty node copies the map from a peer, and the peer's read latency during the copy.
 
-First a new node copies twice `--entries` entries without other load. Then another new node copies `--entries` entries
-while 8 closed-loop clients read one key from the full node, in runs of one second. Three runs after the copy are the
-baseline.
+First a new node copies twice `--entries` entries without other load. If `redis-server` is installed, a Redis replica
+copies as many, with `repl-diskless-sync-delay 0`. Then another new node copies `--entries` entries while 8 closed-loop
+clients read one key from the full node, in runs of one second. Three runs after the copy are the baseline.
 
 Values have 100 bytes. With `--setex`, the new node must also index each entry by its expiry and its last use.
 """
@@ -11,6 +11,7 @@ import argparse
 import itertools
 import logging
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -24,7 +25,7 @@ import requests
 from bench.common import argument_parser, child_command, percentile_99, print_target_head, print_target_row, verdict
 from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
-from bench.servers import secret_file
+from bench.servers import redis, secret_file
 from bench.workloads import http_reply
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
 from gossip.clock import MICROS
@@ -35,6 +36,7 @@ from gossip.store.entries.entry import Entry
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.probes import MIB, peak_memory, resident
+from tests.support.resp import connected
 
 STORE_BYTES = 2**30
 TTL_SECONDS = 86_400
@@ -123,6 +125,21 @@ def measure_undisturbed(count: int, is_setex: bool) -> None:
     print_target_row("CPU when idle, starting an exchange per second", idle[1], "%", MAX_IDLE_PERCENT)
 
 
+def redis_full_sync_seconds(count: int, is_setex: bool) -> float:
+    """Returns the time from `REPLICAOF` until an empty Redis serves `count` such keys."""
+    ttl = ("EX", TTL_SECONDS) if is_setex else ()
+    with redis(replicas=0) as full, redis(replicas=0) as new:
+        (port,) = full.ports["redis"]
+        with connected(port) as primary, connected(*new.ports["redis"]) as replica:
+            for first in range(0, count, 1000):
+                numbers = range(first, min(first + 1000, count))
+                primary.pipeline([("SET", b"key-%07d" % number, b"v" * 100, *ttl) for number in numbers])
+            start = time.monotonic()
+            replica.ask("REPLICAOF", "127.0.0.1", port)
+            wait_until(lambda: replica.ask("DBSIZE") == count, 300, "the replica's full sync")
+            return time.monotonic() - start
+
+
 def measure_reads(count: int, is_setex: bool) -> None:
     """Prints the full node's read throughput and latency, while a new node copies `count` entries and afterwards."""
     request = b"GET /map/key HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -152,6 +169,10 @@ def main(arguments: list[str]) -> None:
         run_full_node(options.run_full_node[0], options.run_full_node[1], options.entries, options.setex)
         return
     measure_undisturbed(2 * options.entries, options.setex)
+    if shutil.which("redis-server"):
+        print_target_row(
+            "full sync of a Redis replica", redis_full_sync_seconds(2 * options.entries, options.setex), "s"
+        )
     print("\n| GET, 8 connections | requests/s | p99 ms, median | p99 ms, worst second | target | |")
     print("| --- | ---: | ---: | ---: | ---: | --- |")
     measure_reads(options.entries, options.setex)
