@@ -22,7 +22,7 @@ spec:
         - port: 46748
           protocol: TCP
         # The tunnels of Linkerd and of Istio's ambient mode. In those meshes, they carry the nodes' traffic, and also
-        # let these pods reach each other's application ports (docs/install/kubernetes.md#network-policies).
+        # let these pods reach each other's application ports (docs/install/platforms.md#network-policies).
         - port: 4143
           protocol: TCP
         - port: 15008
