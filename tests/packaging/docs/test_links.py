@@ -47,11 +47,21 @@ def moved(link: str) -> str:
     return f"docs/{places.get(name, name)}#{anchor}"
 
 
+def has_pointer(link: str) -> bool:
+    """Return whether the link's section has moved, and has left its anchor in a paragraph or row with a link.
+
+    Only links of earlier releases may end at such a pointer.
+    """
+    path, _, anchor = link.partition("#")
+    blocks = re.split(r"\n[\n|]", (ROOT / path).read_text())
+    return any(f'<a id="{anchor}"></a>' in block and links(block) for block in blocks)
+
+
 def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None:
     command = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
     named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
     assert "docs/runbook.md#what-the-doctor-finds" in named
-    assert [link for link in sorted(named) if not exists(moved(link), README)] == []
+    assert [link for link in sorted(named) if not (exists(moved(link), README) or has_pointer(moved(link)))] == []
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:
