@@ -193,7 +193,7 @@ def has_flags(node: RunningNode, flags: list[str]) -> bool:
 def test_rollback_with_a_full_cache_loses_no_confirmed_write(
     flush: bool, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """`docs/operate/upgrading.md` says to flush the cache first, because 0.3.0 has no room for new values otherwise."""
+    """`docs/operate/older-releases.md` says to flush the cache first, or 0.3.0 has no room for new values."""
     limit, memcached, ports = "--max-store-bytes=200000", "--memcached-port=0", free_ports(3)
     with ExitStack() as stack:
         nodes = [stack.enter_context(start_node(port, ports, ROOT, limit, memcached)) for port in ports]
