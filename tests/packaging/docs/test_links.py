@@ -64,6 +64,13 @@ def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None
     assert [link for link in sorted(named) if not (exists(moved(link), README) or has_pointer(moved(link)))] == []
 
 
+@pytest.mark.parametrize("page", ["install/kubernetes", "operate/sizing", "operate/upgrading", "reference/guarantees"])
+def test_sections_of_a_split_page_can_still_be_found(page: str) -> None:
+    released = subprocess.check_output(["git", "show", f"{RELEASES['0.12.0']}:docs/{page}.md"], cwd=ROOT, text=True)
+    gone = anchors(released) - anchors(text_of(page))
+    assert [anchor for anchor in sorted(gone) if not has_pointer(f"docs/{page}.md#{anchor}")] == []
+
+
 def test_every_page_can_be_reached_from_the_readme() -> None:
     reached, queue = set(), [README]
     while queue:

@@ -3,6 +3,7 @@
 from enum import Enum
 
 GUARANTEES, KEEP_THE_MAP = "docs/reference/guarantees.md", "docs/operate/keep-the-map.md"
+MECHANISMS = "docs/internals/mechanisms.md"
 
 
 class Excuse(Enum):
@@ -18,15 +19,15 @@ class Excuse(Enum):
         "If a clock is an hour behind, the TTLs that its pod sets or renews end an hour early",
     )
     STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
-    GROUP_WITH_WRONG_CLOCK = GUARANTEES, "if several pods share the wrong clock, or are cut off with its pod"
-    SIDE_THAT_SHRANK = GUARANTEES, "a side shrinks to one pod"
+    GROUP_WITH_WRONG_CLOCK = MECHANISMS, "if several pods share the wrong clock, or are cut off with its pod"
+    SIDE_THAT_SHRANK = MECHANISMS, "a side shrinks to one pod"
 
     # For a deleted key that returns, or a needless verdict
     WRONG_CLOCK = GUARANTEES, "A wrong clock counts as a long partition"
-    RETURN_TO_SINGLE_POD = GUARANTEES, "The keys that it deleted itself"
+    RETURN_TO_SINGLE_POD = MECHANISMS, "The keys that it deleted itself"
     RETURN_FROM_WRITER = GUARANTEES, "wrote or renewed since its last sync"
-    RETURN_FROM_OTHER_MAP = GUARANTEES, "has started without the map"
-    RETURN_FROM_GROUP = GUARANTEES, "two or more pods"
+    RETURN_FROM_OTHER_MAP = MECHANISMS, "has started without the map"
+    RETURN_FROM_GROUP = GUARANTEES, "A cut-off side of two or more pods has no such protection."
 
     # For a strict pod that starts without the map
     START_BEHIND_SILENCE = KEEP_THE_MAP, "If no peer gives a sign of life for 40 s, the pod starts with an empty map"
