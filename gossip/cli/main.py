@@ -150,6 +150,8 @@ def _explain_unknown(args: Namespace, unknown: Sequence[str], argv: Sequence[str
         # Only the options' names are quoted, because the rest may be a password, as in `redis-cli -a PASSWORD`.
         unknown = [match[0] if (match := re.match("--[a-z_-]+(?==|$)|-[a-z]", word)) else "..." for word in unknown]
     advice = _advise(args, unknown[0].partition("=")[0]) if "usage" in args else ""
+    if not advice and args.command in ("keys", "export") and not args.prefix:
+        advice = _advise_prefix(unknown[0], argv)
     return f"unrecognized arguments: {quote_unknown(unknown, argv)}" + (f"; {advice}" if advice else "")
 
 
@@ -166,6 +168,21 @@ def _advise(args: Namespace, typed: str) -> str:
     if args.check and typed.startswith(("--max-", "--eviction-")):
         return f"the check reads settings from the environment, so set {typed[2:].upper().replace('-', '_')}"
     return _IMPORT_ADVICE.get(typed, _ONE_SOURCE)
+
+
+def _advise_prefix(typed: str, argv: Sequence[str]) -> str:
+    """Returns how to select keys, for an unknown argument that may be a prefix or a pattern; otherwise empty."""
+    import shlex
+
+    if typed.startswith("-") or "://" in typed:
+        return ""
+    prefix = typed.rstrip("*")  # as in Redis' `KEYS flags/*`
+    if not prefix:
+        return "for all keys, leave it out"
+    may_be_secret = without_passwords(quote_unknown([typed], argv), argv) != typed
+    if may_be_secret or "*" in prefix:
+        return "to select keys by how they begin, write --prefix PREFIX"
+    return f"for the keys that begin with {prefix!r}, write --prefix {shlex.quote(prefix)}"
 
 
 class _Parser(ArgumentParser):

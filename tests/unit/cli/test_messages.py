@@ -136,3 +136,32 @@ def test_secret_in_a_wrong_command_line_is_not_shown(words) -> None:
     status, output, errors = run_command(NOWHERE, *words.split())
     assert status in (1, 2)
     assert "s3cret" not in output.decode() + errors
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (["keys", "flags/"], "flags/; for the keys that begin with 'flags/', write --prefix flags/"),
+        (["keys", "user:*"], "user:*; for the keys that begin with 'user:', write --prefix user:"),
+        (["keys", "a=b c"], "a=b c; for the keys that begin with 'a=b c', write --prefix 'a=b c'"),
+        (["keys", "*"], "*; for all keys, leave it out"),
+        (["keys", "*:cart"], "*:cart; to select keys by how they begin, write --prefix PREFIX"),
+        (["keys", "--token-file", "my", "s3cret"], "...; to select keys by how they begin, write --prefix PREFIX"),
+        (["export", "backup", "flags/"], "flags/; for the keys that begin with 'flags/', write --prefix flags/"),
+        (["keys", "values"], "values; the closest option is --values"),
+        (["keys", "--prefix=a", "b"], "b"),
+        (["keys", "http://localhost:1"], "http://localhost:1"),
+        (["stats", "flags/"], "flags/"),
+    ],
+)
+def test_argument_that_may_be_a_prefix_points_to_the_option(arguments, error) -> None:
+    status, _, errors = run_command(NOWHERE, *arguments)
+    assert (status, errors.partition("; see ")[0]) == (2, f"gossipcar: unrecognized arguments: {error}")
+
+
+def test_export_to_a_file_that_looks_like_a_prefix_warns(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    warning = "'flags/' names the file for all keys; to select keys by how they begin, write --prefix PREFIX"
+    with scripted_node([response(200, b'{"key": "a", "value": ""}\n'), response(200)]) as node:
+        assert run_command(node.url, "export", "flags/") == (0, b"", f"gossipcar: warning: {warning}\n")
+    assert b'"key": "a"' in (tmp_path / "flags").read_bytes()
