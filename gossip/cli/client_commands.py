@@ -62,13 +62,15 @@ def execute(args: Namespace) -> int:
     try:
         with client:
             return int(args.run(client, args))
-    except (ConditionFailed, NotConfirmed) as error:
+    except ConditionFailed as error:
+        return fail(error.sentence, NEGATIVE)  # not the error's message, which names Python's arguments
+    except NotConfirmed as error:
         return fail(str(error), NEGATIVE)
     except NotReachable as error:
         return fail(str(error), NOT_REACHABLE)
     except RequestRefused as error:
         hint = "; name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE" if error.status == 401 else ""
-        return fail(f"{error}{hint}", FAILED)
+        return fail(f"{error.sentence}{hint}", FAILED)
 
 
 def _own_port() -> str | None:

@@ -269,8 +269,8 @@ class Import:
 
     def locate(self, error: RequestRefused) -> str:
         """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
-        is_located = error.status in (404, 501) or str(error).startswith("line ") or self._pruned is not None
-        return str(error) if is_located or self._is_seed_file else f"line {self._first_line}: {error}"
+        is_located = error.status in (404, 501) or error.sentence.startswith("line ") or self._pruned is not None
+        return error.sentence if is_located or self._is_seed_file else f"line {self._first_line}: {error.sentence}"
 
     @property
     def sent(self) -> int:

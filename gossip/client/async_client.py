@@ -19,6 +19,7 @@ from .node_warnings import OnWarning
 from .operations import target
 from .processes import PerProcess
 from .results import Event, Message, parse_message
+from .wording import as_method_of
 
 T = TypeVar("T")
 Stream = TypeVar("Stream", bound="AsyncEvents[Any]")
@@ -164,6 +165,15 @@ class _Semaphore:
         self._semaphore.release()
 
 
+def _with_own_operations(cls: type[T]) -> type[T]:
+    """A class decorator that names the inherited operations after the class, for Python's errors about arguments."""
+    for name in dir(ComputingOperations):
+        if not name.startswith("_"):
+            setattr(cls, name, as_method_of(cls.__name__, cls.__module__, getattr(cls, name)))
+    return cls
+
+
+@_with_own_operations
 class AsyncClient(ComputingOperations):
     """An asyncio client of one node, with the methods of `Client`.
 

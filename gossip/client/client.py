@@ -25,6 +25,7 @@ from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
 from .results import Entry, Event, Imported, ManyWritten, Message, RateLimit, Written, parse_message  # noqa: F401
+from .wording import as_method_of
 
 T = TypeVar("T")
 P = ParamSpec("P")
@@ -54,6 +55,7 @@ def _method(
     operation: Callable[Concatenate[Operations, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate["Client", P], T]:
     """Wraps a coroutine method of `Operations` as a blocking method of `Client`."""
+    operation = as_method_of("Client", __name__, operation)
 
     @_described_as(operation)
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -66,6 +68,7 @@ def _iterator(
     operation: Callable[Concatenate[Operations, P], AsyncIterator[T]],
 ) -> Callable[Concatenate["Client", P], Iterator[T]]:
     """Wraps an async generator method of `Operations` as a method of `Client` that returns a blocking iterator."""
+    operation = as_method_of("Client", __name__, operation)
 
     def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         results = operation(client._operations, *args, **kwargs)
@@ -160,7 +163,7 @@ class Client(Closing):
     keys = _iterator(Operations.keys)
     entries = _iterator(Operations.entries)
 
-    @_described_as(ComputingOperations.get_or_compute)
+    @_described_as(as_method_of("Client", __name__, ComputingOperations.get_or_compute))
     def get_or_compute(self, key: str, compute: Compute, *, ttl: Ttl, patience: Duration = 30.0) -> bytes:
         refuse_coroutine_function(compute)
         refuse_coroutine_function(ttl)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
 from .results import NotConfirmed, NotReachable, RequestRefused, refusal
@@ -108,9 +108,12 @@ class HttpResponse(NamedTuple):
 
     def to_refusal(self) -> RequestRefused:
         """Returns the exception for a response with an error status."""
-        if self.headers.get("content-type", "").startswith("text/html"):  # a node's errors are plain text
+        if self.headers.get("content-type", "").startswith("text/html"):  # a node's errors are plain text or JSON
             sentence = f"{self.url} answers with a web page and status {self.status}; {_USE_NODE_ADDRESS}"
             return refusal(self.status, sentence.encode())
+        if self.body.startswith(b'{"error": "'):  # a subscription asks for JSON
+            with suppress(ValueError):
+                return refusal(self.status, json.loads(self.body)["error"].encode())
         return refusal(self.status, self.body)
 
     @property

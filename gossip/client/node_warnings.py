@@ -6,6 +6,8 @@ They go to `logging`, not to `warnings`: under `-W error`, `warnings.warn` would
 import re
 from collections.abc import Callable
 
+from .wording import in_python_terms
+
 OnWarning = Callable[[str], object]
 """A function that gets the text of each of a node's warnings."""
 
@@ -32,4 +34,4 @@ def log_once(text: str) -> None:
     # Imported here, because importing `logging` at the top would slow down the command line tool.
     import logging
 
-    logging.getLogger(__package__).warning("Gossipcar warns: %s", text)
+    logging.getLogger(__package__).warning("Gossipcar warns: %s", in_python_terms(text))

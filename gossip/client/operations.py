@@ -250,7 +250,7 @@ class Operations:
         acks.
         """
         response = await self._request(
-            "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=n, ttl=ttl
+            "POST", "/map", wait=wait, timeout=wait_timeout, k=_check_key(key), add=_required(n), ttl=ttl
         )
         return response.if_acked(response.json(int))
 
@@ -281,7 +281,7 @@ class Operations:
             wait=wait,
             timeout=wait_timeout,
             k=_check_key(key),
-            renew=ttl,
+            renew=_required(ttl),
         )
         return response.if_acked(response.header("ETag")) if response.found else None
 
@@ -457,6 +457,11 @@ def target(path: str, **parameters: object) -> str:
     """
     query = urlencode({name: _to_query(value) for name, value in _without_none(parameters).items()}, doseq=True)
     return f"{path}?{query}" if query else path
+
+
+def _required(value: object) -> object:
+    """Returns a required parameter's value. None becomes text, so that it is sent, and the node's refusal names it."""
+    return "None" if value is None else value
 
 
 def _entries_of_page(page: Mapping[str, Any]) -> list[tuple[str, Entry]]:

@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from .wording import in_python_terms
+
 
 class GossipcarError(Exception):
     """The base class of the client's errors."""
@@ -24,10 +26,12 @@ class RequestRefused(GossipcarError):
 
     Nothing was written, except that a conditional write with status 504 may or may not last, and that a delete of many
     keys may have deleted some.
+
+    Where `sentence` names an HTTP parameter, the error's message names the Python argument.
     """
 
     def __init__(self, status: int, sentence: str) -> None:
-        super().__init__(sentence)
+        super().__init__(in_python_terms(sentence))
         self.status = status
         self.sentence = sentence
 

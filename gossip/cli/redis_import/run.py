@@ -50,7 +50,7 @@ def _copy(server: Server, client: Client, args: Namespace) -> int:
     except RequestRefused as error:
         if error.status == 401:
             raise
-        return fail(f"{error}{job.so_far}", FAILED)
+        return fail(f"{error.sentence}{job.so_far}", FAILED)
     write_line(job.summary)
     for line in skipped.lines():
         write_line(line)

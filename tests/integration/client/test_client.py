@@ -17,14 +17,13 @@ import pytest
 import requests
 
 from gossip.client import AsyncClient, Client, NotConfirmed, NotReachable, RequestRefused, connections, keeper
-from gossip.client.operations import Operations
 from tests.integration.client.faults.clients import KINDS, connect, stop_event_loop
 from tests.integration.client.nodes import copying_node, stop
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.sockets import sockets_to
 
-EXAMPLES = [test for part in (Client, Operations) for test in doctest.DocTestFinder().find(part) if test.examples]
+EXAMPLES = [test for test in doctest.DocTestFinder().find(Client) if test.examples]
 
 
 def run_examples(example: doctest.DocTest) -> None:
