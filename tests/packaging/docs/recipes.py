@@ -5,12 +5,14 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from websockets.sync.client import ClientConnection, connect
 
 from tests.packaging.docs.markdown import text_of
+from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program
@@ -75,13 +77,23 @@ def wait_for_delivery(sender: ClientConnection, receiver: ClientConnection, text
 class Application:
     """A program with the code of a recipe, which uses the node in its pod."""
 
-    def __init__(self, language: str, node: RunningNode, title: str, rest: str = "", folder: Path = ROOT) -> None:
+    def __init__(
+        self,
+        language: str,
+        node: RunningNode,
+        title: str,
+        rest: str = "",
+        folder: Path = ROOT,
+        edits: Mapping[str, str] = {},
+    ) -> None:
         """`rest` follows the recipe's code. By default, the test can call the functions of the recipe.
 
-        The program runs in `folder`, where it finds its packages.
+        The program runs in `folder`, where it finds its packages. `edits` replaces texts in its code, such as times.
         """
         (self._port,) = free_ports(1)
         source = code(INTRODUCTION, language) + code(recipe(title), language) + (rest or CALLS[language])
+        for old, new in edits.items():
+            source = source.replace(old, new)
         source = for_test(source, self._port)
         self._browsers = ExitStack()
         self._is_python = language == "python"
@@ -122,6 +134,13 @@ class Application:
 
         wait_until(is_connected, what="the WebSocket server")
         return browsers[0]
+
+    def visit_through(self, gate: Gate) -> ClientConnection:
+        """Returns the connection of a browser behind a gate. The WebSocket server must be listening."""
+        url = f"ws://127.0.0.1:{gate.proxy(self._port)}/gated"
+        return self._browsers.enter_context(
+            connect(url, proxy=None, compression=None, ping_interval=None, max_queue=None)
+        )
 
     def __enter__(self) -> "Application":
         return self

@@ -4,6 +4,7 @@ Only the WebSocket's port and the timeouts are replaced.
 """
 
 import json
+import re
 import socket
 import threading
 from collections.abc import Iterator
@@ -12,15 +13,17 @@ from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
+from urllib.parse import urlsplit
 
 import pytest
 from websockets.sync.client import ClientConnection
 
 from gossip.client import Client
 from tests.compat.applications import Pods
-from tests.packaging.docs.recipes import CALLS, RECIPES, Application, wait_for_delivery
+from tests.packaging.docs.recipes import CALLS, RECIPES, Application, recipe, wait_for_delivery
 from tests.packaging.docs.shared_configuration import CONFIG_ACCESS
 from tests.support.cluster import cluster
+from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.watcher import Watcher
 
@@ -41,6 +44,29 @@ CACHE_ACCESS = {
     "python": "def fill(key): cache[key] = 1\ndef has(key): return key in cache\n",
     "js": "const fill = (key) => void cache.set(key, 1);\nconst has = (key) => cache.has(key);\n",
 }
+
+FAST_PINGS = {"25_000": "2000", "port=8765": "port=8765, ping_interval=1, ping_timeout=3, close_timeout=0.1"}
+
+USER_IS_PATH = {
+    'serve(connection, "ann")': 'serve(connection, connection.request.path[1:] or "ann")',
+    '(connection) => connected(connection, "ann")': '(ws, { url }) => connected(ws, url.slice(1) || "ann")',
+}
+
+COUNT_BROWSERS = {
+    "serve(connected,": "serve(counted,",
+    "asyncio.run(main())": """
+import threading
+served = set()  # unlike `server.connections`, also those that are stuck while they close
+async def counted(connection):
+    served.add(connection)
+    await connected(connection)
+    served.remove(connection)
+threading.Thread(target=asyncio.run, args=(main(),), daemon=True).start()
+def browsers(): return len(served)
+""",
+    "async function deliver": "const browsers = () => server.clients.size;\nasync function deliver",
+}
+"""Adds the function `browsers` to the recipe "Live updates"."""
 
 MALFORMED_FRAME = b"\xff\x80\x00\x00\x00\x00"
 """A WebSocket frame with reserved bits and an unknown opcode."""
@@ -99,6 +125,36 @@ def test_presence(language: str, folder: Path, node: RunningNode, other_pod: Cli
             wait_until(lambda: application.call("online") == [], seconds=8, what="a delete before the TTL ends")
 
 
+def test_silent_browser_goes_offline_and_quiet_user_stays(language, folder, node, other_pod) -> None:
+    rest, edits = PRESENCE_SERVER[language] + CALLS[language], FAST_PINGS | USER_IS_PATH
+    with Gate() as gate, Application(language, node, "Presence", rest, folder, edits) as application:
+        ann = application.visit()
+        application.visit_through(gate)
+        wait_until(lambda: application.call("online") == ["ann", "gated"])
+        with gate.closed():
+            wait_until(lambda: application.call("online") == ["ann"], what="only the quiet user")
+        assert ann.ping().wait(20)
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_USER_TIMEOUT"), reason="needs Linux")
+def test_silent_browser_goes_offline_during_a_send(node, other_pod) -> None:
+    (advice,) = re.findall(r"`(connection\.socket\.setsockopt.*?)`", recipe("Presence"))
+    edits = USER_IS_PATH | {
+        "    with client.keep": f"    import socket; {advice}\n    with client.keep",
+        "...  # your application": "while True: connection.send(bytes(50_000)); time.sleep(0.01)",
+        "import os": "import os, time",
+        "40_000": "2000",
+    }
+    rest = PRESENCE_SERVER["python"] + CALLS["python"]
+    with Gate() as gate, Application("python", node, "Presence", rest, edits=edits) as application:
+        application.visit()
+        browser = application.visit_through(gate)
+        browser.send("begin")
+        browser.recv(timeout=20)
+        with gate.closed():
+            wait_until(lambda: application.call("online") == ["ann"], what="only the quiet user")
+
+
 def test_cache_invalidation(language: str, nodes: list[RunningNode]) -> None:
     rest = CACHE_ACCESS[language] + CALLS[language]
     reader, writer = (Application(language, node, "Cache invalidation", rest) for node in nodes)
@@ -138,6 +194,34 @@ def test_live_updates(language: str, folder: Path, nodes: list[RunningNode], oth
                 if (text := browser.recv(timeout=20)) not in ("begin", "bye", "\ufffd"):
                     received.append(text)
             assert received == texts
+
+
+def test_live_updates_drop_a_silent_browser_with_a_full_buffer(language, folder, node, other_pod) -> None:
+    edits = FAST_PINGS | COUNT_BROWSERS
+    with Gate() as gate, Application(language, node, "Live updates", folder=folder, edits=edits) as application:
+        ann = application.visit()
+        wait_for_delivery(ann, ann, "begin")
+        application.visit_through(gate)
+        wait_until(lambda: application.call("browsers") == 2)
+        with gate.closed():
+            for _ in range(20):  # more than the kernel's buffers hold
+                ann.send("x" * 500_000)
+                while ann.recv(timeout=20) == "begin":
+                    pass
+            wait_until(lambda: application.call("browsers") == 1, what="the end of the silent connection")
+        wait_for_delivery(ann, ann, "end")
+
+
+def test_live_updates_replace_a_silent_subscription(packages, node) -> None:
+    with Gate() as gate:
+        gate.max_bytes = 1000
+        proxy = SimpleNamespace(url=f"http://127.0.0.1:{gate.proxy(urlsplit(node.url).port)}")
+        with Application("js", proxy, "Live updates", folder=packages, edits={"40_000": "1000"}) as application:
+            ann = application.visit()
+            wait_for_delivery(ann, ann, "before")
+            with Client(node.url, timeout=10) as own_pod:
+                own_pod.publish("chat", "x" * 5000)  # stalls the stream
+            wait_for_delivery(ann, ann, "after")
 
 
 def test_rate_limits(node: RunningNode, other_pod: Client) -> None:
