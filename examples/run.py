@@ -65,8 +65,14 @@ def restart_on_enter(sidecar: DemoNode) -> None:
 
 
 def stop(process: "subprocess.Popen[bytes]") -> None:
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)  # the whole group, because `go run` has a child
+    """Kills the command and its children: `go run`, for example, runs the service as a child."""
+    if hasattr(os, "killpg"):
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+    elif process.poll() is None:  # Windows
+        kill_tree = ["taskkill", "/F", "/T", "/PID", str(process.pid)]
+        subprocess.run(kill_tree, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, check=False)
+        process.kill()  # so that the wait ends even if taskkill has failed
     process.wait()
 
 
@@ -90,10 +96,13 @@ def main(command: list[str]) -> int:
             fail(f"can't run {command[0]}: {error.strerror}")
         stack.callback(stop, process)
         threading.Thread(target=restart_on_enter, args=[nodes[0]], daemon=True).start()
-        return process.wait()
+        while process.poll() is None:  # on Windows, Ctrl-C doesn't interrupt `process.wait()`
+            time.sleep(0.1)
+        return process.returncode
 
 
 if __name__ == "__main__":
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(0))
+    for name in ("SIGINT", "SIGTERM", "SIGHUP"):
+        if hasattr(signal, name):  # Windows has no SIGHUP
+            signal.signal(getattr(signal, name), lambda *_: sys.exit(0))
     sys.exit(main(sys.argv[1:]))

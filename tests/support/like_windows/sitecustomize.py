@@ -14,7 +14,7 @@ import sys
 import time
 from pathlib import Path
 
-_OURS = tuple(str(Path(__file__).parents[3] / folder) for folder in ("gossip", "tests"))
+_OURS = tuple(str(Path(__file__).parents[3] / folder) for folder in ("examples", "gossip", "tests"))
 _LACKING = {
     os: r"p(read|write)v?|(read|write)v|sendfile|splice|fork(pty)?|register_at_fork|sysconf|uname|nice|killpg|mkfifo"
     r"|openpty|pipe2|eventfd|lockf|fdatasync|f?statvfs|[fl]?chown|fchmod|[gs]et_blocking|[gs]et(e?[ug]id|sid|pgid)"
