@@ -13,52 +13,100 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"os/signal"
 	"regexp"
 	"sort"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
-var (
-	config, online *mirror
-	validName      = regexp.MustCompile(`^[^\x00-\x1f]{1,100}$`)
+const (
+	sidecarTimeout  = time.Second      // for all calls of one greeting
+	shutdownTimeout = 10 * time.Second // for the requests that are running at SIGTERM
 )
 
+var validName = regexp.MustCompile(`^[^\x00-\x1f]{1,100}$`)
+
 func main() {
-	config, online = follow("config/"), follow("online/")
-	http.HandleFunc("/hello", hello)
-	http.HandleFunc("/online", whoIsOnline)
-	address := net.JoinHostPort(env("HOST", "127.0.0.1"), env("PORT", "8000"))
-	log.Print("listening at ", address)
-	log.Fatal(http.ListenAndServe(address, nil))
+	if err := run(); err != nil && !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
 }
 
-func hello(w http.ResponseWriter, r *http.Request) {
+// run serves until SIGTERM or Ctrl-C, and then finishes the running requests.
+func run() error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	config, err := follow(ctx, "config/")
+	if err != nil {
+		return err
+	}
+	online, err := follow(ctx, "online/")
+	if err != nil {
+		return err
+	}
+	g := &greeter{config: config, online: online}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/hello", g.hello)
+	mux.HandleFunc("/online", g.whoIsOnline)
+	server := &http.Server{
+		Addr:              net.JoinHostPort(env("HOST", "127.0.0.1"), env("PORT", "8000")),
+		Handler:           mux,
+		ReadHeaderTimeout: 5 * time.Second,
+		ReadTimeout:       10 * time.Second,
+		WriteTimeout:      10 * time.Second,
+		IdleTimeout:       2 * time.Minute,
+	}
+
+	log.Print("listening at ", server.Addr)
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	stop() // a second signal ends the process at once
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer cancel()
+	return server.Shutdown(shutdownCtx)
+}
+
+type greeter struct {
+	config, online *mirror
+}
+
+func (g *greeter) hello(w http.ResponseWriter, r *http.Request) {
 	user := strings.ToValidUTF8(r.URL.Query().Get("user"), "\uFFFD") // a key must be UTF-8
 	if !validName.MatchString(user) {
 		http.Error(w, "give ?user= a name of 1 to 100 characters", http.StatusBadRequest)
 		return
 	}
-	limit, err := call("POST", "/limit", url.Values{"k": {"hello/" + user}, "max": {"5"}, "per": {"60"}}, nil, "")
+	ctx, cancel := context.WithTimeout(r.Context(), sidecarTimeout)
+	defer cancel()
+	query := url.Values{"k": {"hello/" + user}, "max": {"5"}, "per": {"60"}}
+	limit, err := call(ctx, http.MethodPost, "/limit", query, nil, "")
 	if err == nil && limit.status == http.StatusTooManyRequests {
 		w.Header().Set("Retry-After", limit.header.Get("Retry-After"))
 		http.Error(w, "too many requests", http.StatusTooManyRequests)
 		return
 	}
 	if err == nil {
-		_, err = call("PUT", keyPath("online/"+user), url.Values{"ttl": {"60"}}, nil, "")
+		_, err = call(ctx, http.MethodPut, keyPath("online/"+user), url.Values{"ttl": {"60"}}, nil, "")
 	}
 	if err != nil {
 		log.Print("sidecar: ", err) // neither the limit nor presence is worth a failed request
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	fmt.Fprintf(w, "%s, %s!\n", config.get("config/greeting", "Hello"), user)
+	fmt.Fprintf(w, "%s, %s!\n", g.config.get("config/greeting", "Hello"), user)
 }
 
-func whoIsOnline(w http.ResponseWriter, _ *http.Request) {
+func (g *greeter) whoIsOnline(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	for _, key := range online.keys() {
+	for _, key := range g.online.keys() {
 		fmt.Fprintln(w, strings.TrimPrefix(key, "online/"))
 	}
 }
@@ -66,8 +114,7 @@ func whoIsOnline(w http.ResponseWriter, _ *http.Request) {
 // The rest of this file talks to the sidecar, and suits any application.
 
 const (
-	retryFor       = 15 * time.Second // for which a call waits for a sidecar that restarts
-	attemptTimeout = 5 * time.Second  // a starting sidecar holds a request for up to 4 s
+	watchBackoff   = time.Second      // before a watch reconnects
 	silenceTimeout = 40 * time.Second // an idle watch gets a comment every 15 s
 )
 
@@ -95,41 +142,14 @@ type reply struct {
 	body   string
 }
 
-// call returns the sidecar's reply to a request. The statuses 202 (stored, but unacked), 404 (no value),
-// 412 (a condition has failed) and 429 (over the limit) are replies; other failures are errors. For example:
+// call sends a request to the sidecar, and waits for the reply until ctx ends. The statuses 202 (stored, but unacked),
+// 404 (no value), 412 (a condition has failed) and 429 (over the limit) are replies; other failures are errors. A write
+// that got no reply may have been made. For example:
 //
-//	call("GET", keyPath("colour"), nil, nil, "")
-//	call("PUT", keyPath("winner"), url.Values{"wait": {"all"}}, http.Header{"If-None-Match": {"*"}}, "ann")
-func call(method, path string, query url.Values, header http.Header, body string) (reply, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), retryFor)
-	defer cancel()
-	for {
-		got, err := attempt(ctx, method, sidecar+path+"?"+query.Encode(), header, body)
-		if err == nil || !mayRepeat(method, got, err) {
-			return got, err
-		}
-		select {
-		case <-ctx.Done():
-			return got, err
-		case <-time.After(200 * time.Millisecond):
-		}
-	}
-}
-
-// mayRepeat returns whether a failed request may succeed later, and can't have changed the map.
-func mayRepeat(method string, got reply, err error) bool {
-	if hasResponse := got.status != 0; hasResponse {
-		return got.status == http.StatusServiceUnavailable // the sidecar is starting or stopping
-	}
-	// A write without a response may have been made, unless it got no connection.
-	var netErr *net.OpError
-	return method == "GET" || (errors.As(err, &netErr) && netErr.Op == "dial")
-}
-
-func attempt(ctx context.Context, method, target string, header http.Header, body string) (reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
-	defer cancel()
-	response, err := send(ctx, method, target, header, body)
+//	call(ctx, "GET", keyPath("colour"), nil, nil, "")
+//	call(ctx, "PUT", keyPath("winner"), url.Values{"wait": {"all"}}, http.Header{"If-None-Match": {"*"}}, "ann")
+func call(ctx context.Context, method, path string, query url.Values, header http.Header, body string) (reply, error) {
+	response, err := send(ctx, method, path+"?"+query.Encode(), header, body)
 	if err != nil {
 		return reply{}, err
 	}
@@ -138,15 +158,19 @@ func attempt(ctx context.Context, method, target string, header http.Header, bod
 	if err != nil {
 		return reply{}, err
 	}
-	got := reply{response.StatusCode, response.Header, string(content)}
-	if got.status >= 300 && got.status != 404 && got.status != 412 && got.status != 429 {
-		return got, fmt.Errorf("status %d: %s", got.status, strings.TrimSpace(got.body))
+	got := reply{status: response.StatusCode, header: response.Header, body: string(content)}
+	switch got.status {
+	case http.StatusNotFound, http.StatusPreconditionFailed, http.StatusTooManyRequests:
+		return got, nil
+	}
+	if got.status >= http.StatusMultipleChoices {
+		return reply{}, fmt.Errorf("status %d: %s", got.status, strings.TrimSpace(got.body))
 	}
 	return got, nil
 }
 
 func send(ctx context.Context, method, target string, header http.Header, body string) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, target, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, sidecar+target, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
@@ -166,17 +190,17 @@ type mirror struct {
 	loaded chan struct{}     // closed at the first "synced"
 }
 
-// follow returns a mirror of the keys with a prefix, as soon as it has their values.
-func follow(prefix string) *mirror {
+// follow returns a mirror of the keys with a prefix, as soon as it has their values. It fails only if ctx ends first.
+// When ctx ends later, the mirror stops its watch, and keeps its last values.
+func follow(ctx context.Context, prefix string) (*mirror, error) {
 	m := &mirror{lastID: "none", loaded: make(chan struct{})}
-	go func() {
-		for {
-			log.Printf("sidecar: the watch of %s has ended: %v", prefix, m.watch(prefix))
-			time.Sleep(time.Second)
-		}
-	}()
-	<-m.loaded
-	return m
+	go m.keepWatching(ctx, prefix)
+	select {
+	case <-m.loaded:
+		return m, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("follow %s: %w", prefix, ctx.Err())
+	}
 }
 
 func (m *mirror) get(key, fallback string) string {
@@ -200,14 +224,30 @@ func (m *mirror) keys() []string {
 	return keys
 }
 
+// keepWatching resumes the watch whenever its connection breaks, until ctx ends.
+func (m *mirror) keepWatching(ctx context.Context, prefix string) {
+	for {
+		err := m.watch(ctx, prefix)
+		if ctx.Err() != nil {
+			return
+		}
+		log.Printf("sidecar: the watch of %s has ended: %v", prefix, err)
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(watchBackoff):
+		}
+	}
+}
+
 // watch applies the sidecar's server-sent events until the connection ends, and returns why it has ended.
-func (m *mirror) watch(prefix string) error {
-	ctx, cancel := context.WithCancel(context.Background())
+func (m *mirror) watch(ctx context.Context, prefix string) error {
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silence := time.AfterFunc(silenceTimeout, cancel)
 	defer silence.Stop()
 	query := url.Values{"prefix": {prefix}, "values": {"1"}, "since": {m.lastID}}
-	response, err := send(ctx, "GET", sidecar+"/watch?"+query.Encode(), nil, "")
+	response, err := send(ctx, http.MethodGet, "/watch?"+query.Encode(), nil, "")
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,13 @@
+import static java.lang.System.Logger.Level.INFO;
+import static java.lang.System.Logger.Level.WARNING;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.google.gson.Gson;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
-import java.net.ConnectException;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.URLDecoder;
@@ -13,64 +15,113 @@ import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.net.http.HttpTimeoutException;
 import java.time.Duration;
 import java.util.Base64;
+import java.util.Collections;
 import java.util.HashMap;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
-import java.util.regex.MatchResult;
-import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /** A service that greets users. All its pods share a live setting, who is online, and a rate limit. */
-public class Greeter {
-    private static Mirror config, online;
+public final class Greeter {
+    private static final System.Logger LOG = System.getLogger(Greeter.class.getName());
+    private static final Duration SIDECAR_TIMEOUT = Duration.ofSeconds(1); // for all calls of one greeting
+    private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(10); // for the requests running at SIGTERM
+    private static final Pattern VALID_NAME = Pattern.compile("[^\\x00-\\x1f]{1,100}");
 
-    public static void main(String[] arguments) throws IOException, InterruptedException {
-        config = Mirror.follow("config/");
-        online = Mirror.follow("online/");
-        int port = Integer.parseInt(System.getenv().getOrDefault("PORT", "8000"));
-        var host = System.getenv().getOrDefault("HOST", "127.0.0.1");
-        var server = HttpServer.create(new InetSocketAddress(host, port), 0);
-        server.createContext("/hello", Greeter::hello);
-        server.createContext("/online", Greeter::whoIsOnline);
-        server.setExecutor(Executors.newCachedThreadPool());
-        server.start();
-        System.err.println("listening at " + server.getAddress());
+    private final Sidecar sidecar;
+    private final Mirror config;
+    private final Mirror online;
+
+    private Greeter(Sidecar sidecar, Mirror config, Mirror online) {
+        this.sidecar = sidecar;
+        this.config = config;
+        this.online = online;
     }
 
-    private static void hello(HttpExchange exchange) throws IOException {
-        var query = Objects.requireNonNullElse(exchange.getRequestURI().getRawQuery(), "");
-        var parameter = Pattern.compile("(?:^|&)user=([^&]*)").matcher(query);
-        var user = parameter.find() ? URLDecoder.decode(parameter.group(1), UTF_8) : "";
-        if (!user.matches("[^\\x00-\\x1f]{1,100}")) {
+    public static void main(String[] arguments) throws IOException, InterruptedException {
+        var env = System.getenv();
+        var sidecar = new Sidecar(URI.create(env.getOrDefault("GOSSIPCAR_URL", "http://localhost:80")));
+        var greeter = new Greeter(sidecar, Mirror.follow(sidecar, "config/"), Mirror.follow(sidecar, "online/"));
+
+        System.setProperty("sun.net.httpserver.maxReqTime", "5"); // seconds, or a slow client would keep its thread
+        System.setProperty("sun.net.httpserver.maxRspTime", "10");
+        int port = Integer.parseInt(env.getOrDefault("PORT", "8000"));
+        var server = HttpServer.create(new InetSocketAddress(env.getOrDefault("HOST", "127.0.0.1"), port), 0);
+        server.createContext("/hello", greeter::hello);
+        server.createContext("/online", greeter::whoIsOnline);
+        var handlers = Executors.newCachedThreadPool();
+        server.setExecutor(handlers);
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> shutDown(server, handlers), "shutdown"));
+        server.start();
+        LOG.log(INFO, "listening at {0}", server.getAddress());
+    }
+
+    /** Rejects new requests, finishes the running ones, and stops the server. */
+    private static void shutDown(HttpServer server, ExecutorService handlers) {
+        // Not with server.stop(seconds): in Java 17, an idle server waits for all of those seconds.
+        handlers.shutdown();
+        try {
+            if (!handlers.awaitTermination(SHUTDOWN_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
+                handlers.shutdownNow();
+            }
+        } catch (InterruptedException interrupt) {
+            Thread.currentThread().interrupt();
+        } finally {
+            server.stop(0);
+        }
+    }
+
+    private void hello(HttpExchange exchange) throws IOException {
+        var user = queryParameter(exchange, "user");
+        if (!VALID_NAME.matcher(user).matches()) {
             respond(exchange, 400, "give ?user= a name of 1 to 100 characters\n");
             return;
         }
         try {
-            var limit = Sidecar.call("POST", "/limit?max=5&per=60&k=" + Sidecar.encode("hello/" + user), "");
+            long start = System.nanoTime();
+            var target = "/limit?max=5&per=60&k=" + Sidecar.encode("hello/" + user);
+            var limit = sidecar.call(SIDECAR_TIMEOUT, "POST", target, "");
             if (limit.statusCode() == 429) {
                 exchange.getResponseHeaders().set("Retry-After", limit.headers().firstValue("Retry-After").orElse("1"));
                 respond(exchange, 429, "too many requests\n");
                 return;
             }
-            Sidecar.call("PUT", "/map/" + Sidecar.encode("online/" + user) + "?ttl=60", "");
-        } catch (IOException | InterruptedException error) {
-            System.err.println("sidecar: " + error); // neither the limit nor presence is worth a failed request
+            var timeLeft = SIDECAR_TIMEOUT.minusNanos(System.nanoTime() - start);
+            sidecar.call(timeLeft, "PUT", "/map/" + Sidecar.encode("online/" + user) + "?ttl=60", "");
+        } catch (IOException error) {
+            LOG.log(WARNING, "sidecar: " + error); // neither the limit nor presence is worth a failed request
+        } catch (InterruptedException interrupt) {
+            exchange.close();
+            Thread.currentThread().interrupt();
+            return;
         }
         respond(exchange, 200, config.values().getOrDefault("config/greeting", "Hello") + ", " + user + "!\n");
     }
 
-    private static void whoIsOnline(HttpExchange exchange) throws IOException {
+    private void whoIsOnline(HttpExchange exchange) throws IOException {
         var names = new StringBuilder();
         online.values().keySet().forEach(key -> names.append(key.substring("online/".length())).append('\n'));
         respond(exchange, 200, names.toString());
+    }
+
+    /** Returns the first value of a query parameter, or an empty string. */
+    private static String queryParameter(HttpExchange exchange, String name) {
+        var query = Objects.requireNonNullElse(exchange.getRequestURI().getRawQuery(), "");
+        for (var pair : query.split("&")) {
+            if (pair.startsWith(name + "=")) {
+                return URLDecoder.decode(pair.substring(name.length() + 1), UTF_8);
+            }
+        }
+        return "";
     }
 
     private static void respond(HttpExchange exchange, int status, String text) throws IOException {
@@ -84,13 +135,21 @@ public class Greeter {
 
 // The rest of this file talks to the sidecar, and suits any application.
 
-/** Requests to the sidecar, which wait for it while it restarts. */
-class Sidecar {
-    static final String URL = System.getenv().getOrDefault("GOSSIPCAR_URL", "http://localhost:80").replaceAll("/$", "");
+/** A client of the sidecar's HTTP API. Threads may share it. */
+final class Sidecar {
+    private static final Set<Integer> EXPECTED_REFUSALS = Set.of(404, 412, 429);
 
-    private static final long RETRY_MILLIS = 15_000, BACKOFF_MILLIS = 200;
-    private static final long ATTEMPT_MILLIS = 5_000; // a starting sidecar holds a request for up to 4 s
-    private static final HttpClient CLIENT = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+    private final HttpClient client = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
+    private final URI address;
+
+    Sidecar(URI address) {
+        this.address = address;
+    }
+
+    /** Returns the URI of a path with its query. */
+    URI uri(String target) {
+        return address.resolve(target);
+    }
 
     /** Returns a key for a query or a path. URLEncoder alone writes a space as "+", which is a plus in a path. */
     static String encode(String key) {
@@ -99,42 +158,30 @@ class Sidecar {
 
     /**
      * Returns the sidecar's response to a request. The statuses 202 (stored, but unacked), 404 (no value), 412 (a
-     * condition has failed) and 429 (over the limit) are responses; other failures throw. For example:
+     * condition has failed) and 429 (over the limit) are responses; other failures throw. A write that got no response
+     * may have been made. For example:
      *
      * <pre>
-     * call("GET", "/map/" + encode("colour"), "")
-     * call("PUT", "/map/" + encode("winner") + "?wait=all", "ann", "If-None-Match", "*")
+     * call(timeout, "GET", "/map/" + encode("colour"), "")
+     * call(timeout, "PUT", "/map/" + encode("winner") + "?wait=all", "ann", "If-None-Match", "*")
      * </pre>
      */
-    static HttpResponse<String> call(String method, String target, String body, String... headers)
+    HttpResponse<String> call(Duration timeout, String method, String target, String body, String... headers)
             throws IOException, InterruptedException {
-        var request = HttpRequest.newBuilder(URI.create(URL + target));
-        request.method(method, HttpRequest.BodyPublishers.ofString(body));
+        if (timeout.isNegative() || timeout.isZero()) {
+            throw new HttpTimeoutException("no time is left for the request");
+        }
+        var request = HttpRequest.newBuilder(uri(target))
+                .method(method, HttpRequest.BodyPublishers.ofString(body))
+                .timeout(timeout);
         if (headers.length > 0) {
             request.headers(headers);
         }
-        for (long start = System.nanoTime(); ; Thread.sleep(BACKOFF_MILLIS)) {
-            long millisLeft = RETRY_MILLIS - (System.nanoTime() - start) / 1_000_000;
-            request.timeout(Duration.ofMillis(Math.max(1, Math.min(ATTEMPT_MILLIS, millisLeft))));
-            boolean isLast = millisLeft < 2 * BACKOFF_MILLIS;
-            HttpResponse<String> response;
-            try {
-                response = CLIENT.send(request.build(), HttpResponse.BodyHandlers.ofString());
-            } catch (IOException error) {
-                // A write that got no response may have been made, so it is repeated only if it got no connection.
-                if (isLast || !(error instanceof ConnectException || method.equals("GET"))) {
-                    throw error;
-                }
-                continue;
-            }
-            int status = response.statusCode();
-            if (status < 300 || Set.of(404, 412, 429).contains(status)) {
-                return response;
-            }
-            if (isLast || status != 503) {
-                throw new IOException("status " + status + ": " + response.body().strip());
-            }
+        var response = client.send(request.build(), HttpResponse.BodyHandlers.ofString());
+        if (response.statusCode() >= 300 && !EXPECTED_REFUSALS.contains(response.statusCode())) {
+            throw new IOException("status " + response.statusCode() + ": " + response.body().strip());
         }
+        return response;
     }
 }
 
@@ -142,21 +189,30 @@ class Sidecar {
  * A copy of the keys with a prefix. It stays up to date, and keeps its last values while the sidecar restarts. It lags
  * behind your own writes, so read those with {@link Sidecar#call}.
  */
-class Mirror {
+final class Mirror {
+    private static final System.Logger LOG = System.getLogger(Mirror.class.getName());
     private static final int SILENCE_MILLIS = 40_000; // an idle watch gets a comment every 15 s
-    private static final Pattern STRING_FIELD = Pattern.compile("\"(\\w+)\": *\"((?:[^\"\\\\]++|\\\\.)*+)\"");
-    private static final Pattern ESCAPE = Pattern.compile("\\\\(?:u(\\p{XDigit}{4})|.)");
+    private static final Gson GSON = new Gson();
+
+    /** The data of a "put" or "delete" event. A value that is not UTF-8 comes as {@code base64}. */
+    private record Entry(String key, String value, String base64) {
+        String text() {
+            return value != null ? value : new String(Base64.getDecoder().decode(base64), UTF_8);
+        }
+    }
 
     private final CountDownLatch loaded = new CountDownLatch(1);
     private volatile SortedMap<String, String> values; // what readers see
     private SortedMap<String, String> next; // what events change; the same map, except from "reset" to "synced"
     private String lastId = "none"; // the event after which a new connection resumes
 
-    /** Returns a mirror of the keys with a prefix, as soon as it has their values. */
-    static Mirror follow(String prefix) throws InterruptedException {
+    private Mirror() {}
+
+    /** Returns a mirror of the keys with a prefix, as soon as it has their values. Its thread ends with the JVM. */
+    static Mirror follow(Sidecar sidecar, String prefix) throws InterruptedException {
         var mirror = new Mirror();
         Executors.newSingleThreadScheduledExecutor(Mirror::daemon)
-                .scheduleWithFixedDelay(() -> mirror.watch(prefix), 0, 1, TimeUnit.SECONDS);
+                .scheduleWithFixedDelay(() -> mirror.watch(sidecar, prefix), 0, 1, TimeUnit.SECONDS);
         mirror.loaded.await();
         return mirror;
     }
@@ -167,23 +223,24 @@ class Mirror {
         return thread;
     }
 
-    /** Returns the values by key. Don't change or keep the map. */
+    /** Returns the values by key. Don't keep the map: a restart of the sidecar replaces it. */
     SortedMap<String, String> values() {
-        return values;
+        return Collections.unmodifiableSortedMap(values);
     }
 
     /** Applies the sidecar's server-sent events until the connection ends. */
-    private void watch(String prefix) {
+    private void watch(Sidecar sidecar, String prefix) {
         try {
             // Not with HttpClient, which has no timeout for a silent stream.
             var target = "/watch?values=1&prefix=" + Sidecar.encode(prefix) + "&since=" + lastId;
-            var connection = URI.create(Sidecar.URL + target).toURL().openConnection();
+            var connection = sidecar.uri(target).toURL().openConnection();
+            connection.setConnectTimeout(SILENCE_MILLIS);
             connection.setReadTimeout(SILENCE_MILLIS);
             try (var lines = new BufferedReader(new InputStreamReader(connection.getInputStream(), UTF_8))) {
                 var fields = new HashMap<String, String>();
                 for (String line; (line = lines.readLine()) != null; ) {
                     if (line.isEmpty()) { // completes an event
-                        apply(fields.getOrDefault("event", ""), stringsOf(fields.getOrDefault("data", "")));
+                        apply(fields.getOrDefault("event", ""), GSON.fromJson(fields.get("data"), Entry.class));
                         lastId = fields.getOrDefault("id", lastId);
                         fields.clear();
                     } else if (line.indexOf(": ") > 0) {
@@ -192,38 +249,21 @@ class Mirror {
                     }
                 }
             }
-        } catch (IOException | RuntimeException error) {
-            System.err.println("sidecar: the watch of " + prefix + " has ended: " + error);
+        } catch (IOException | RuntimeException error) { // an uncaught exception would end the reconnects
+            LOG.log(WARNING, "sidecar: the watch of " + prefix + " has ended: " + error);
         }
     }
 
-    private void apply(String event, Map<String, String> entry) {
+    private void apply(String event, Entry entry) {
         switch (event) {
             case "reset" -> next = new ConcurrentSkipListMap<>();
-            case "put" -> next.put(entry.get("key"), entry.containsKey("value")
-                    ? entry.get("value")
-                    : new String(Base64.getDecoder().decode(entry.get("base64")), UTF_8));
-            case "delete" -> next.remove(entry.get("key"));
+            case "put" -> next.put(entry.key(), entry.text());
+            case "delete" -> next.remove(entry.key());
             case "synced" -> {
                 values = next;
                 loaded.countDown();
             }
             default -> {}
         }
-    }
-
-    /** Returns the string fields of an event's JSON. If you have a JSON library, use that instead. */
-    private static Map<String, String> stringsOf(String json) {
-        var strings = new HashMap<String, String>();
-        for (var field = STRING_FIELD.matcher(json); field.find(); ) {
-            var text = ESCAPE.matcher(field.group(2)).replaceAll(escape -> Matcher.quoteReplacement(unescape(escape)));
-            strings.put(field.group(1), text);
-        }
-        return strings;
-    }
-
-    private static String unescape(MatchResult escape) {
-        var hex = escape.group(1);
-        return hex == null ? escape.group().translateEscapes() : String.valueOf((char) Integer.parseInt(hex, 16));
     }
 }
