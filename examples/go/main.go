@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	sidecarTimeout  = time.Second      // for all calls of one greeting
+	sidecarTimeout  = time.Second      // for a greeting's calls together
 	shutdownTimeout = 10 * time.Second // for the requests that are running at SIGTERM
 )
 
@@ -40,15 +40,16 @@ func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	config, err := follow(ctx, "config/")
+	sidecar := newClient(env("GOSSIPCAR_URL", "http://localhost:80"))
+	config, err := sidecar.follow(ctx, "config/")
 	if err != nil {
 		return err
 	}
-	online, err := follow(ctx, "online/")
+	online, err := sidecar.follow(ctx, "online/")
 	if err != nil {
 		return err
 	}
-	g := &greeter{config: config, online: online}
+	g := &greeter{sidecar: sidecar, config: config, online: online}
 	mux := http.NewServeMux()
 	mux.HandleFunc("/hello", g.hello)
 	mux.HandleFunc("/online", g.whoIsOnline)
@@ -75,7 +76,15 @@ func run() error {
 	return server.Shutdown(shutdownCtx)
 }
 
+func env(name, fallback string) string {
+	if value := os.Getenv(name); value != "" {
+		return value
+	}
+	return fallback
+}
+
 type greeter struct {
+	sidecar        *client
 	config, online *mirror
 }
 
@@ -85,23 +94,34 @@ func (g *greeter) hello(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "give ?user= a name of 1 to 100 characters", http.StatusBadRequest)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), sidecarTimeout)
-	defer cancel()
-	query := url.Values{"k": {"hello/" + user}, "max": {"5"}, "per": {"60"}}
-	limit, err := call(ctx, http.MethodPost, "/limit", query, nil, "")
-	if err == nil && limit.status == http.StatusTooManyRequests {
-		w.Header().Set("Retry-After", limit.header.Get("Retry-After"))
-		http.Error(w, "too many requests", http.StatusTooManyRequests)
-		return
-	}
-	if err == nil {
-		_, err = call(ctx, http.MethodPut, keyPath("online/"+user), url.Values{"ttl": {"60"}}, nil, "")
-	}
+	retryAfter, err := g.recordVisit(r.Context(), user)
 	if err != nil {
 		log.Print("sidecar: ", err) // neither the limit nor presence is worth a failed request
 	}
+	if retryAfter != "" {
+		w.Header().Set("Retry-After", retryAfter)
+		http.Error(w, "too many requests", http.StatusTooManyRequests)
+		return
+	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	fmt.Fprintf(w, "%s, %s!\n", g.config.get("config/greeting", "Hello"), user)
+}
+
+// recordVisit counts a greeting against the user's rate limit, and marks the user as online. Above the limit, it
+// returns the seconds to wait instead.
+func (g *greeter) recordVisit(ctx context.Context, user string) (retryAfter string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, sidecarTimeout)
+	defer cancel()
+	query := url.Values{"k": {"hello/" + user}, "max": {"5"}, "per": {"60"}}
+	limit, err := g.sidecar.call(ctx, http.MethodPost, "/limit", query, nil, "")
+	if err != nil {
+		return "", err
+	}
+	if limit.status == http.StatusTooManyRequests {
+		return limit.header.Get("Retry-After"), nil
+	}
+	_, err = g.sidecar.call(ctx, http.MethodPut, keyPath("online/"+user), url.Values{"ttl": {"60"}}, nil, "")
+	return "", err
 }
 
 func (g *greeter) whoIsOnline(w http.ResponseWriter, _ *http.Request) {
@@ -118,16 +138,15 @@ const (
 	silenceTimeout = 40 * time.Second // an idle watch gets a comment every 15 s
 )
 
-var (
-	sidecar = strings.TrimSuffix(env("GOSSIPCAR_URL", "http://localhost:80"), "/")
-	client  = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
-)
+// A client sends requests to the sidecar. Goroutines may share it.
+type client struct {
+	address string
+	http    *http.Client
+}
 
-func env(name, fallback string) string {
-	if value := os.Getenv(name); value != "" {
-		return value
-	}
-	return fallback
+func newClient(address string) *client {
+	transport := &http.Transport{MaxIdleConnsPerHost: 32}
+	return &client{address: strings.TrimSuffix(address, "/"), http: &http.Client{Transport: transport}}
 }
 
 // keyPath returns the path at which you PUT, GET and DELETE the value of a key. Other routes take the key as "k" in the
@@ -148,8 +167,10 @@ type reply struct {
 //
 //	call(ctx, "GET", keyPath("colour"), nil, nil, "")
 //	call(ctx, "PUT", keyPath("winner"), url.Values{"wait": {"all"}}, http.Header{"If-None-Match": {"*"}}, "ann")
-func call(ctx context.Context, method, path string, query url.Values, header http.Header, body string) (reply, error) {
-	response, err := send(ctx, method, path+"?"+query.Encode(), header, body)
+func (c *client) call(
+	ctx context.Context, method, path string, query url.Values, header http.Header, body string,
+) (reply, error) {
+	response, err := c.send(ctx, method, path+"?"+query.Encode(), header, body)
 	if err != nil {
 		return reply{}, err
 	}
@@ -169,21 +190,25 @@ func call(ctx context.Context, method, path string, query url.Values, header htt
 	return got, nil
 }
 
-func send(ctx context.Context, method, target string, header http.Header, body string) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, sidecar+target, strings.NewReader(body))
+func (c *client) send(
+	ctx context.Context, method, target string, header http.Header, body string,
+) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, method, c.address+target, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	if header != nil {
 		request.Header = header
 	}
-	return client.Do(request)
+	return c.http.Do(request)
 }
 
 // A mirror is a copy of the keys with a prefix. It stays up to date, and keeps its last values while the sidecar
 // restarts. It lags behind your own writes, so read those with call.
 type mirror struct {
-	lock   sync.RWMutex
+	sidecar *client
+
+	mu     sync.RWMutex
 	values map[string]string // what readers see
 	next   map[string]string // what events change; the same map as values, except from "reset" to "synced"
 	lastID string            // the event after which a new connection resumes
@@ -192,8 +217,8 @@ type mirror struct {
 
 // follow returns a mirror of the keys with a prefix, as soon as it has their values. It fails only if ctx ends first.
 // When ctx ends later, the mirror stops its watch, and keeps its last values.
-func follow(ctx context.Context, prefix string) (*mirror, error) {
-	m := &mirror{lastID: "none", loaded: make(chan struct{})}
+func (c *client) follow(ctx context.Context, prefix string) (*mirror, error) {
+	m := &mirror{sidecar: c, next: map[string]string{}, lastID: "none", loaded: make(chan struct{})}
 	go m.keepWatching(ctx, prefix)
 	select {
 	case <-m.loaded:
@@ -204,8 +229,8 @@ func follow(ctx context.Context, prefix string) (*mirror, error) {
 }
 
 func (m *mirror) get(key, fallback string) string {
-	m.lock.RLock()
-	defer m.lock.RUnlock()
+	m.mu.RLock()
+	defer m.mu.RUnlock()
 	if value, found := m.values[key]; found {
 		return value
 	}
@@ -214,8 +239,8 @@ func (m *mirror) get(key, fallback string) string {
 
 // keys returns the keys in order.
 func (m *mirror) keys() []string {
-	m.lock.RLock()
-	defer m.lock.RUnlock()
+	m.mu.RLock()
+	defer m.mu.RUnlock()
 	keys := make([]string, 0, len(m.values))
 	for key := range m.values {
 		keys = append(keys, key)
@@ -247,7 +272,7 @@ func (m *mirror) watch(ctx context.Context, prefix string) error {
 	silence := time.AfterFunc(silenceTimeout, cancel)
 	defer silence.Stop()
 	query := url.Values{"prefix": {prefix}, "values": {"1"}, "since": {m.lastID}}
-	response, err := send(ctx, http.MethodGet, "/watch?"+query.Encode(), nil, "")
+	response, err := m.sidecar.send(ctx, http.MethodGet, "/watch?"+query.Encode(), nil, "")
 	if err != nil {
 		return err
 	}
@@ -288,8 +313,8 @@ func (m *mirror) apply(event, data string) error {
 			return err
 		}
 	}
-	m.lock.Lock()
-	defer m.lock.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	switch event {
 	case "reset":
 		m.next = map[string]string{}

@@ -1,14 +1,20 @@
 image: registry.example.com/greeter:1.0.0
+imagePullSecrets: [] # such as [{name: registry}]; repeat them in gossipcar.seedHookPodSpec.imagePullSecrets
+replicas: 3
+resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
+env: # put numbers in quotes
+  HOST: 0.0.0.0
+  # REDIS_URL: redis://localhost:6379 # with REDIS_PORT below
 
 gossipcar: # deploy/helm/values.yaml lists all values
   image: registry.example.com/gossipcar:0.13.0
   serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
   secretName: gossipcar-peers # create this Secret once, and keep it
-  mapSize: 4Mi # for flags, presence and rate limits; for sessions, start with 64Mi
+  mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes
   # cachePrefixes: ["db1:", "cache/"] # set it if a cache shares the map with sessions; keep the quotes
   seedFile: flags.json
   seedPrune: [config/, flags/] # an upgrade deletes the keys under these prefixes that the file lacks
   env:
     CLIENT_PORT: 80 # change it, say to 8080, if your application has port 80
-    # REDIS_PORT: 6379 # for Redis clients, at redis://localhost:6379
+    # REDIS_PORT: 6379 # for Redis clients
     WAIT_FOR_SUCCESSOR: "on" # the last pod keeps the map until its replacement has copied it

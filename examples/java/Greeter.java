@@ -27,13 +27,14 @@ import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Pattern;
 
 /** A service that greets users. All its pods share a live setting, who is online, and a rate limit. */
 public final class Greeter {
     private static final System.Logger LOG = System.getLogger(Greeter.class.getName());
-    private static final Duration SIDECAR_TIMEOUT = Duration.ofSeconds(1); // for all calls of one greeting
+    private static final Duration SIDECAR_TIMEOUT = Duration.ofSeconds(1); // for a greeting's calls together
     private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(10); // for the requests running at SIGTERM
     private static final Pattern VALID_NAME = Pattern.compile("[^\\x00-\\x1f]{1,100}");
 
@@ -58,15 +59,15 @@ public final class Greeter {
         var server = HttpServer.create(new InetSocketAddress(env.getOrDefault("HOST", "127.0.0.1"), port), 0);
         server.createContext("/hello", greeter::hello);
         server.createContext("/online", greeter::whoIsOnline);
-        var handlers = Executors.newCachedThreadPool();
+        var handlers = Executors.newFixedThreadPool(200);
         server.setExecutor(handlers);
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> shutDown(server, handlers), "shutdown"));
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> greeter.shutDown(server, handlers), "shutdown"));
         server.start();
         LOG.log(INFO, "listening at {0}", server.getAddress());
     }
 
-    /** Rejects new requests, finishes the running ones, and stops the server. */
-    private static void shutDown(HttpServer server, ExecutorService handlers) {
+    /** Rejects new requests, finishes the running ones, and stops the server and the watches. */
+    private void shutDown(HttpServer server, ExecutorService handlers) {
         // Not with server.stop(seconds): in Java 17, an idle server waits for all of those seconds.
         handlers.shutdown();
         try {
@@ -77,6 +78,8 @@ public final class Greeter {
             Thread.currentThread().interrupt();
         } finally {
             server.stop(0);
+            config.close();
+            online.close();
         }
     }
 
@@ -189,7 +192,7 @@ final class Sidecar {
  * A copy of the keys with a prefix. It stays up to date, and keeps its last values while the sidecar restarts. It lags
  * behind your own writes, so read those with {@link Sidecar#call}.
  */
-final class Mirror {
+final class Mirror implements AutoCloseable {
     private static final System.Logger LOG = System.getLogger(Mirror.class.getName());
     private static final int SILENCE_MILLIS = 40_000; // an idle watch gets a comment every 15 s
     private static final Gson GSON = new Gson();
@@ -201,6 +204,7 @@ final class Mirror {
         }
     }
 
+    private final ScheduledExecutorService watcher = Executors.newSingleThreadScheduledExecutor(Mirror::daemon);
     private final CountDownLatch loaded = new CountDownLatch(1);
     private volatile SortedMap<String, String> values; // what readers see
     private SortedMap<String, String> next; // what events change; the same map, except from "reset" to "synced"
@@ -208,13 +212,23 @@ final class Mirror {
 
     private Mirror() {}
 
-    /** Returns a mirror of the keys with a prefix, as soon as it has their values. Its thread ends with the JVM. */
+    /** Returns a mirror of the keys with a prefix, as soon as it has their values. */
     static Mirror follow(Sidecar sidecar, String prefix) throws InterruptedException {
         var mirror = new Mirror();
-        Executors.newSingleThreadScheduledExecutor(Mirror::daemon)
-                .scheduleWithFixedDelay(() -> mirror.watch(sidecar, prefix), 0, 1, TimeUnit.SECONDS);
-        mirror.loaded.await();
+        mirror.watcher.scheduleWithFixedDelay(() -> mirror.watch(sidecar, prefix), 0, 1, TimeUnit.SECONDS);
+        try {
+            mirror.loaded.await();
+        } catch (InterruptedException interrupt) {
+            mirror.close();
+            throw interrupt;
+        }
         return mirror;
+    }
+
+    /** Stops the watch, and keeps the last values. The connection closes when the sidecar sends its next line. */
+    @Override
+    public void close() {
+        watcher.shutdownNow();
     }
 
     private static Thread daemon(Runnable task) {
@@ -238,7 +252,7 @@ final class Mirror {
             connection.setReadTimeout(SILENCE_MILLIS);
             try (var lines = new BufferedReader(new InputStreamReader(connection.getInputStream(), UTF_8))) {
                 var fields = new HashMap<String, String>();
-                for (String line; (line = lines.readLine()) != null; ) {
+                for (String line; (line = lines.readLine()) != null && !watcher.isShutdown(); ) {
                     if (line.isEmpty()) { // completes an event
                         apply(fields.getOrDefault("event", ""), GSON.fromJson(fields.get("data"), Entry.class));
                         lastId = fields.getOrDefault("id", lastId);
@@ -249,8 +263,10 @@ final class Mirror {
                     }
                 }
             }
-        } catch (IOException | RuntimeException error) { // an uncaught exception would end the reconnects
+        } catch (IOException error) {
             LOG.log(WARNING, "sidecar: the watch of " + prefix + " has ended: " + error);
+        } catch (RuntimeException error) { // an uncaught exception would end the reconnects
+            LOG.log(WARNING, "sidecar: the watch of " + prefix + " has failed", error);
         }
     }
 

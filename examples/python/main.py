@@ -13,7 +13,7 @@ from fastapi.responses import PlainTextResponse
 
 from gossip.client import AsyncClient, GossipcarError, RateLimit
 
-SIDECAR_SECONDS = 1  # for all calls of one greeting
+SIDECAR_SECONDS = 1  # for a greeting's calls together
 SHUTDOWN_SECONDS = 10  # for the requests that are running at SIGTERM
 
 sidecar = AsyncClient()

@@ -62,7 +62,7 @@ def _run_export(client: Client, args: Namespace) -> int:
         return DONE
     name = without_passwords(args.file, [args.file])
     if name.endswith(("/", ":", "*")) and not args.prefix:
-        warn(f"{name!r} names the file for all keys; to select keys by how they begin, write --prefix PREFIX")
+        warn(f"{name!r} is the output file, and gets all keys; to select keys, write --prefix PREFIX")
     try:
         had_content = os.path.isfile(args.file) and os.path.getsize(args.file) > len(HEADER + end_line(0))
         with _replacing(args.file) as file:

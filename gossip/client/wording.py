@@ -16,7 +16,7 @@ _SUBJECT = re.compile(r"[\w-]+(?= must be | has an ETag )|the parameter '(\w+)'"
 
 
 def as_method_of(class_name: str, module: str, function: Function) -> Function:
-    """Returns a copy of a function that is named as a method of a class in `module`.
+    """Returns a copy of `function` with the qualified name `<class_name>.<name>`, in `module`.
 
     Python puts that name into the TypeError for an unknown or missing argument.
     """

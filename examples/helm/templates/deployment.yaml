@@ -1,21 +1,24 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata:
-  name: {{ .Release.Name }}-{{ .Chart.Name }}
+  name: {{ include "app.name" . }}
 spec:
-  replicas: 3
+  replicas: {{ .Values.replicas }}
   selector:
     matchLabels:
-      app: {{ .Release.Name }}-{{ .Chart.Name }}
+      app: {{ include "app.name" . }}
   template:
     metadata:
       labels:
-        app: {{ .Release.Name }}-{{ .Chart.Name }}
+        app: {{ include "app.name" . }}
         {{- include "gossipcar.podLabels" . | nindent 8 }}
       annotations:
         {{- include "gossipcar.podAnnotations" . | nindent 8 }}
     spec:
       terminationGracePeriodSeconds: 45 # for preStop, the running requests, and then 30 s for the sidecar
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
       securityContext:
         sysctls:
           {{- include "gossipcar.sysctls" . | nindent 10 }}
@@ -29,15 +32,17 @@ spec:
         - name: {{ .Chart.Name }}
           image: {{ quote .Values.image }}
           env:
-            - {name: HOST, value: 0.0.0.0}
             - {name: GOSSIPCAR_URL, value: "http://localhost:{{ (.Values.gossipcar.env).CLIENT_PORT }}"}
+            {{- range $name, $value := .Values.env }}
+            - {name: {{ $name }}, value: {{ quote $value }}}
+            {{- end }}
           ports: [{name: http, containerPort: 8000}]
           readinessProbe: {tcpSocket: {port: http}, periodSeconds: 2}
           # The Service still sends requests to a stopping pod for a moment. If your image has no `sleep`, write
           # `preStop: {sleep: {seconds: 5}}`, which needs Kubernetes 1.30.
           lifecycle:
             preStop: {exec: {command: [sleep, "5"]}}
-          resources: {requests: {cpu: 10m, memory: 32Mi}}
+          resources: {{ toJson .Values.resources }}
           securityContext:
             runAsNonRoot: true # your image needs a numeric USER
             allowPrivilegeEscalation: false

@@ -39,9 +39,14 @@ def test_copy_is_valid_and_uses_the_images_and_the_secret_of_the_six_commands(co
     assert pod_of("Job", documents)["containers"][0]["args"][4:] == ["--prune=config/", "--prune=flags/"]
 
 
-def test_application_follows_the_sidecars_port(copy):
-    pod = pod_of("Deployment", parse(helm("template", copy, "--set=gossipcar.env.CLIENT_PORT=8080")))
-    assert {"name": "GOSSIPCAR_URL", "value": "http://localhost:8080"} in pod["containers"][0]["env"]
+def test_values_reach_the_application(copy):
+    values = "replicas=0,env.WORKERS=4,imagePullSecrets[0].name=registry,gossipcar.env.CLIENT_PORT=8080"
+    documents = parse(helm("template", "live.v2", copy, f"--set={values}"))
+    deployment, pod = only("Deployment", documents), pod_of("Deployment", documents)
+    assert (deployment["metadata"]["name"], deployment["spec"]["replicas"]) == ("live-v2-greeter", 0)
+    assert pod["imagePullSecrets"] == [{"name": "registry"}]
+    environ = {variable["name"]: variable["value"] for variable in pod["containers"][0]["env"]}
+    assert (environ["GOSSIPCAR_URL"], environ["WORKERS"]) == ("http://localhost:8080", "4")
 
 
 def test_flags_are_a_valid_seed_file_with_the_manuals_hook():

@@ -105,9 +105,10 @@ def copy_example_chart(folder: Path, name: str = "shop") -> str:
 
 
 def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES, name: str = "shop") -> str:
-    """Writes a chart with the library and a single template. Returns the chart's path."""
+    """Writes a chart with the library, the example's helpers and a single template. Returns the chart's path."""
     _start_chart(folder, name, values)
     (folder / "templates").mkdir()
+    shutil.copy(EXAMPLE_CHART / "templates" / "_helpers.tpl", folder / "templates")
     (folder / "templates" / "deployment.yaml").write_text(template)
     return str(folder)
 

@@ -154,7 +154,7 @@ spec:
 
 def test_two_helm_releases_with_a_hook_have_separate_maps(tmp_path):
     chart = copy_example_chart(tmp_path)
-    edit(tmp_path / "templates" / "deployment.yaml", "replicas: 3", "replicas: 2")
+    edit(tmp_path / "values.yaml", "replicas: 3", "replicas: 2")
     (tmp_path / "templates" / "migration.yaml").write_text(HOOK)
     with Application("releases") as application:
         application.shell(CREATE_SECRET)

@@ -161,7 +161,7 @@ def test_argument_that_may_be_a_prefix_points_to_the_option(arguments, error) ->
 
 def test_export_to_a_file_that_looks_like_a_prefix_warns(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
-    warning = "'flags/' names the file for all keys; to select keys by how they begin, write --prefix PREFIX"
+    warning = "'flags/' is the output file, and gets all keys; to select keys, write --prefix PREFIX"
     with scripted_node([response(200, b'{"key": "a", "value": ""}\n'), response(200)]) as node:
         assert run_command(node.url, "export", "flags/") == (0, b"", f"gossipcar: warning: {warning}\n")
     assert b'"key": "a"' in (tmp_path / "flags").read_bytes()

@@ -40,7 +40,7 @@ _ADVISED_FILL = 2 / 3
 _SMALL_SHARE = 0.1
 """Up to this fraction of all keys and bytes, the keys without a TTL don't look like a cache."""
 _MILLICORES_BY_RATE = ((0, 3), (10, 10), (100, 55), (500, 190), (4_100, 403))
-"""(writes per second of all pods, CPU of each of three pods), from docs/operate/sizing.md#cpu."""
+"""(writes per second of all pods, CPU of each of three pods), on the machine of docs/operate/sizing.md#cpu."""
 _MAX_MEASURED_RATE = _MILLICORES_BY_RATE[-1][0]
 _MAX_MILLICORES = 1_000
 """A node uses at most one core."""
