@@ -131,6 +131,7 @@ def redis_full_sync_seconds(count: int, is_setex: bool) -> float:
     with redis(replicas=0) as full, redis(replicas=0) as new:
         (port,) = full.ports["redis"]
         with connected(port) as primary, connected(*new.ports["redis"]) as replica:
+            primary.ask("FLUSHALL")
             for first in range(0, count, 1000):
                 numbers = range(first, min(first + 1000, count))
                 primary.pipeline([("SET", b"key-%07d" % number, b"v" * 100, *ttl) for number in numbers])
@@ -170,9 +171,8 @@ def main(arguments: list[str]) -> None:
         return
     measure_undisturbed(2 * options.entries, options.setex)
     if shutil.which("redis-server"):
-        print_target_row(
-            "full sync of a Redis replica", redis_full_sync_seconds(2 * options.entries, options.setex), "s"
-        )
+        seconds = redis_full_sync_seconds(2 * options.entries, options.setex)
+        print_target_row("full sync of a Redis replica", seconds, "s")
     print("\n| GET, 8 connections | requests/s | p99 ms, median | p99 ms, worst second | target | |")
     print("| --- | ---: | ---: | ---: | ---: | --- |")
     measure_reads(options.entries, options.setex)
