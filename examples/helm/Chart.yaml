@@ -3,5 +3,5 @@ name: greeter
 description: A service whose pods share a Gossipcar map. docs/install/helm.md shows how to install and copy it.
 version: 1.0.0
 dependencies:
-  # In a copy of this chart, point `repository` at deploy/helm in your clone. That clone decides the version.
+  # `helm dependency update` packs the library chart from this folder of a Gossipcar clone into charts/.
   - {name: gossipcar, version: "*", repository: "file://../../deploy/helm"}

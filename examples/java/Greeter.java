@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.Gson;
 import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -57,13 +58,24 @@ public final class Greeter {
         System.setProperty("sun.net.httpserver.maxRspTime", "10");
         int port = Integer.parseInt(env.getOrDefault("PORT", "8000"));
         var server = HttpServer.create(new InetSocketAddress(env.getOrDefault("HOST", "127.0.0.1"), port), 0);
-        server.createContext("/hello", greeter::hello);
-        server.createContext("/online", greeter::whoIsOnline);
+        route(server, "/hello", greeter::hello);
+        route(server, "/online", greeter::whoIsOnline);
         var handlers = Executors.newFixedThreadPool(200);
         server.setExecutor(handlers);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> greeter.shutDown(server, handlers), "shutdown"));
         server.start();
         LOG.log(INFO, "listening at {0}", server.getAddress());
+    }
+
+    /** Serves exactly this path. A context alone would also serve each path that begins with it. */
+    private static void route(HttpServer server, String path, HttpHandler handler) {
+        server.createContext(path, exchange -> {
+            if (exchange.getRequestURI().getPath().equals(path)) {
+                handler.handle(exchange);
+            } else {
+                respond(exchange, 404, "not found\n");
+            }
+        });
     }
 
     /** Rejects new requests, finishes the running ones, and stops the server and the watches. */

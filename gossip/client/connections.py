@@ -81,6 +81,8 @@ class Connections:
         """
         if token is not None and not re.fullmatch("[!-~]+", token):
             raise ValueError("a token is printable ASCII characters without spaces")
+        if isinstance(timeout, str):
+            raise TypeError("timeout must be a number of seconds, not text")
         if timeout is not None:
             timeout = to_seconds(timeout)
             if not timeout > 0:

@@ -76,6 +76,8 @@ class Operations:
         """
         seconds = None
         if wait not in (None, 0, "0"):
+            if isinstance(timeout, str):
+                raise TypeError("wait_timeout must be a number of seconds, not text")
             # The order of the arguments of `min` makes a NaN timeout count as the longest wait that a node accepts.
             seconds = 1.0 if timeout is None else max(0.0, min(_MAX_WAIT_SECONDS, to_seconds(timeout)))
         query = target(path, **parameters, wait=wait, timeout=timeout)

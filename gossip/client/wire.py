@@ -7,6 +7,7 @@ from typing import Protocol
 
 from .durations import capped
 from .messages import HttpRequest, HttpResponse
+from .wording import in_python_terms
 
 MAX_HEADERS = 100
 MAX_HEAD_BYTES = 64 * 1024
@@ -81,6 +82,8 @@ class Connection:
             fields["Content-Length"] = str(len(request.body or b""))
         head = f"{request.method} {request.target} HTTP/1.1\r\n"
         for name, value in fields.items():
+            if isinstance(value, int | bytes):
+                raise TypeError(in_python_terms(f"{name} must be text, not {type(value).__name__}"))
             if "\r" in value or "\n" in value:
                 raise ValueError("a header has a line break")
             head += f"{name}: {value}\r\n"

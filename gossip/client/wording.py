@@ -8,7 +8,15 @@ from typing import Any, TypeVar, cast
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
-_ARGUMENTS = {"add": "n", "line": "first_line", "renew": "ttl", "timeout": "wait_timeout", "If-Match": "if_match"}
+_ARGUMENTS = {
+    "add": "n",
+    "line": "first_line",
+    "renew": "ttl",
+    "timeout": "wait_timeout",
+    "Content-Type": "content_type",
+    "If-Match": "if_match",
+    "Last-Event-ID": "since",
+}
 """The Python argument for each query parameter and header that has another name."""
 
 _SUBJECT = re.compile(r"[\w-]+(?= must be | has an ETag )|the parameter '(\w+)'")

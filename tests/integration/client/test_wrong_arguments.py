@@ -64,6 +64,20 @@ def test_refusal_names_the_argument(caller, call, message):
     assert error_of(call, caller) == f"RequestRefused: {message}"
 
 
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        (lambda c: c.put("k", "v", if_match=True), "if_match must be text, not bool"),
+        (lambda c: c.put("k", "v", content_type=b"a/b"), "content_type must be text, not bytes"),
+        (lambda c: c.watch(since=5), "since must be text, not int"),
+        (lambda c: c.put("k", "v", wait=1, wait_timeout="1"), "wait_timeout must be a number of seconds, not text"),
+        (lambda _: Client(timeout="5"), "timeout must be a number of seconds, not text"),
+    ],
+)
+def test_wrong_type_names_the_argument(caller, call, message):
+    assert error_of(call, caller) == f"TypeError: {message}"
+
+
 def test_refused_subscription_has_a_sentence_instead_of_json(caller):
     assert error_of(caller.subscribe).startswith("RequestRefused: name channels or patterns")
 

@@ -166,6 +166,7 @@ def test_pods_share_setting_presence_and_limit_also_through_a_restart(command):
     ):
         assert [service.hello(name).text for name in NAMES] == [f"Hello, {name}!\n" for name in NAMES]
         assert [service.hello(name).status_code for name in ("", "a\nb", "x" * 101)] == [400] * 3
+        assert requests.get(f"{service.url}/hello-there?user=Ann", timeout=60).status_code == 404
         for name in NAMES:
             greet_until_online(service, name)
         wait_until(lambda: [*other_pod.keys()] == [f"online/{name}" for name in sorted(NAMES)])
