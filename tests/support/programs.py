@@ -47,7 +47,8 @@ def copy_web_programs(source: Path, folder: Path) -> Path:
 def is_listening(port: int) -> bool:
     """Returns whether a loopback port accepts connections."""
     with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
+        # If the kernel picks the closed port as the source port, the probe connects to itself.
+        return probe.connect_ex(("127.0.0.1", port)) == 0 and probe.getsockname()[1] != port
 
 
 @contextmanager
