@@ -31,7 +31,7 @@ class RequestRefused(GossipcarError):
     """
 
     def __init__(self, status: int, sentence: str) -> None:
-        super().__init__(in_python_terms(sentence))
+        super().__init__(sentence)
         self.status = status
         self.sentence = sentence
 
@@ -62,7 +62,9 @@ def is_temporary(error: GossipcarError) -> bool:
 def refusal(status: int, body: bytes) -> RequestRefused:
     """Returns the exception for an HTTP error response: ConditionFailed for status 412, else RequestRefused."""
     sentence = body.decode(errors="replace").partition("\n")[0].strip() or _phrase(status)
-    return ConditionFailed(status, sentence) if status == 412 else RequestRefused(status, sentence)
+    error = ConditionFailed(status, sentence) if status == 412 else RequestRefused(status, sentence)
+    error.args = (in_python_terms(sentence),)  # not in the constructor, which applications call with their own text
+    return error
 
 
 def _phrase(status: int) -> str:

@@ -112,3 +112,8 @@ def test_commands_name_no_python_argument(node, tmp_path):
     for command in (["put", "k", "v"], ["import", str(tmp_path / "seeds")]):
         status, _, errors = run_command(node.url, *command, "--wait=all", "--timeout=31")
         assert (status, ": timeout must be a number of seconds, up to 30" in errors) == (4, True), errors
+
+
+@pytest.mark.parametrize("sentence", ["timeout must be short", None])
+def test_refusal_that_an_application_creates_keeps_its_message(sentence):
+    assert RequestRefused(503, sentence).args == (sentence,)

@@ -1,6 +1,6 @@
 """The recipes of the guide work as printed, in Python and in Node, also when visitors leave and the sidecar restarts.
 
-Only the WebSocket's port and the timeouts are replaced.
+The WebSocket's port and the timeouts are replaced. Tests of silent connections make further `edits`.
 """
 
 import json
