@@ -36,6 +36,9 @@ start() { # start NAME COMMAND... in the background, with a log
     shift
     "$@" >>"$LOGS/$name.log" 2>&1 &
 }
+restart_on_failure() { # restart_on_failure COMMAND..., as systemd does
+    until "$@"; do sleep 1; done
+}
 reap() { # process 1 of a namespace waits for orphans
     trap 'exit 0' TERM
     while :; do sleep 3600 & wait $! || :; done
@@ -226,7 +229,8 @@ volumePluginDir: /var/lib/kubelet/plugins
 END
     start containerd containerd -c "$home/containerd.toml"
     wait_for 30 ctr version
-    start kubelet kubelet --config="$home/kubelet.yaml" --kubeconfig="$KUBECONFIG" \
+    # After a power cut, containerd answers before it has recovered its containers. Until then, the kubelet exits.
+    start kubelet restart_on_failure kubelet --config="$home/kubelet.yaml" --kubeconfig="$KUBECONFIG" \
         --node-ip="10.200.0.$((10 + n))" --hostname-override="$name"
     start proxy kube-proxy --kubeconfig="$KUBECONFIG" --hostname-override="$name" --cluster-cidr=10.244.0.0/16 \
         --proxy-mode=iptables --conntrack-max-per-core=0 --conntrack-min=0 --conntrack-tcp-timeout-established=0 \
