@@ -261,8 +261,10 @@ class StalenessGuard:
             self._store.expiry.on_synced()
             if started is not None:
                 self._own_until = started
+                self._store.expiry.renewals.on_synced(started)
+                # In a grace period, the peer may have been cut off, too, so the others may still lack the renewals.
                 if self._rules.is_recent(self._rules.last_sync(self._history)):
-                    self._store.expiry.renewals.on_synced(started)
+                    self._store.expiry.renewals.clear()
 
     def tick(self) -> None:
         """Logs the removals so far, if the bootstrap has ended before the doubt."""

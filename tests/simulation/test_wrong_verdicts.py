@@ -300,6 +300,20 @@ def test_stale_node_keeps_the_sessions_that_live_by_its_renewals(order):
     assert (count(cluster, SESSIONS), count(cluster, KEYS)) == ([20, 20], [190, 190])
 
 
+@either_begins
+@pytest.mark.parametrize("connected_seconds", [10, 200], ids=["within the grace period", "after it"])
+def test_sessions_from_one_partition_live_by_their_renewals_in_the_next(order, connected_seconds):
+    cluster = pair(KEYS)
+    cluster.pass_seconds(600)
+    store = cluster.stores[0]
+    store.put_all(dict.fromkeys(SESSIONS, (b"v", encode_attributes(expiry(store, DAY)))))
+    cluster.keep_in_sync(0, 1, seconds=connected_seconds)
+    cluster.stores[1].delete(KEYS[:10])
+    renew_for(cluster, hours=61)
+    meet(cluster, order)
+    assert (count(cluster, SESSIONS), count(cluster, KEYS)) == ([20, 20], [190, 190])
+
+
 def test_renewal_at_a_stale_node_does_not_undo_a_logout():
     cluster = pair()
     log_in(cluster, seconds=30 * DAY)

@@ -31,8 +31,12 @@ class Renewals:
             self._former_expiries.setdefault(hash(key), old_expiry)
 
     def on_synced(self, until: UnixMicros) -> None:
-        """Forgets all renewals, because a peer has them, and this node's writes up to the timestamp `until`."""
-        self._synced_until, self._former_expiries = until, {}
+        """Notes that a peer has this node's writes up to the timestamp `until`, so their renewals need a record."""
+        self._synced_until = until
+
+    def clear(self) -> None:
+        """Forgets all renewals. Call this when the cluster has them."""
+        self._former_expiries = {}
 
     def would_have_expired(self, key: bytes, now: UnixMicros) -> bool:
         """Returns whether the key's value lives at the time `now` only because it was renewed since the last sync."""
