@@ -67,6 +67,8 @@ class _Truth:
     """When its own clients wrote each key, since the opening of the last comparison that left it equal to a peer."""
     opened_at: float = 0
     """When it last opened a comparison."""
+    at_opening: tuple = (frozenset(), {})
+    """Its `values`, and what it may have heard, at `opened_at`. A complete comparison can miss later writes."""
     values_at_stop: set | None = None
     answers: dict = field(default_factory=dict)
     """By sidecar: its `heard` when it last answered this one."""
@@ -110,7 +112,8 @@ class Checks:
         opening_message, on_sync = protocol.opening_message, sidecar.bootstrap.on_sync
 
         def note_opening():
-            self._truths[sidecar].opened_at = self._timeline.age
+            truth = self._truths[sidecar]
+            truth.opened_at, truth.at_opening = self._timeline.age, ({*truth.values}, self._may_have_heard(sidecar))
             return opening_message()
 
         def note_sync(address, result):
@@ -160,8 +163,9 @@ class Checks:
             one.answers[receiver] = self._heard_by(receiver)
             if not (one.is_ready or other.is_ready):
                 one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
-            if one.values - other.values <= self._deletes.keys():
-                other.copy.may_have_heard = _latest(other.copy.may_have_heard, self._may_have_heard(sender))
+            for values, heard in one.at_opening, (one.values, self._may_have_heard(sender)):
+                if values - other.values <= self._deletes.keys():
+                    other.copy.may_have_heard = _latest(other.copy.may_have_heard, heard)
 
     def after_step(self, sidecar):
         if not (truth := self._truths.get(sidecar)):

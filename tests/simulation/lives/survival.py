@@ -41,7 +41,7 @@ class Survival:
         self._sidecars = []
         self._writes = {}
         self._expired_early = defaultdict(dict)
-        """By key and sidecar: since when that lacks the key, because its clock was ahead."""
+        """By key and sidecar: since when that lacks the key, because its clock was ahead. It may have missed renewals."""
         self._ever_held = defaultdict(set)
         """By value: the sidecars that have held it, with any TTL."""
         self._shortened = set()
@@ -75,18 +75,18 @@ class Survival:
     def _on_change(self, sidecar, key, old, entry):
         if entry and entry.value:
             self._ever_held[entry.value].add(sidecar)
+            self._expired_early[key].pop(sidecar, None)
+        elif old and old.value and self._timeline.wall_micros() < old.expires_at <= sidecar.store.clock.wall():
+            self._expired_early[key][sidecar] = self._timeline.now
         write = self._writes.get(key)
         if not write or write.expiry <= self._timeline.wall_micros():
             return
         if write.is_in(entry):
             write.holders.add(sidecar)
-            self._expired_early[key].pop(sidecar, None)
             write.removals.pop(sidecar, None)
         elif sidecar in write.holders:
             excuse = self._excuse_for_removal(sidecar, key, write, old, entry)
-            if excuse is Excuse.EXPIRY_BY_OWN_CLOCK:
-                self._expired_early[key][sidecar] = self._timeline.now
-            elif not excuse:
+            if not excuse:
                 write.removals[sidecar] = sidecar.peer
             self._lose_copy(sidecar, key, write, excuse)
 
