@@ -38,13 +38,15 @@ FOUND_BY = {
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_no_life_fails_a_check(batch, is_full_run):
-    excuses = Counter()
+    excuses, failures = Counter(), []
     for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
-        assert not life.run(), "\n".join(life.history)
+        if violation := life.run():
+            failures.append(f"python -m tests.simulation.lives {seed}  # {violation}")
         excuses.update(life.excuses)
         gc.collect()  # earlier lives would hold gigabytes, because tests/conftest.py makes a full GC rare
     print(report(excuses))
+    assert not failures, "\n".join(["these lives fail:", *failures])
 
 
 @pytest.mark.parametrize("fault", FAULTS)
