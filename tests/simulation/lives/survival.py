@@ -41,7 +41,7 @@ class Survival:
         self._sidecars = []
         self._writes = {}
         self._expired_early = defaultdict(dict)
-        """By key and sidecar: since when that lacks the key, because its clock was ahead. It may have missed renewals."""
+        """By key and sidecar: since when that lacks the key, because its clock was ahead."""
         self._ever_held = defaultdict(set)
         """By value: the sidecars that have held it, with any TTL."""
         self._shortened = set()
