@@ -18,7 +18,7 @@ BATCHES = 5
 FOUND_BY = {
     "no_staleness": (745, "resurrection"),
     "any_map_makes_stale": (1150, "needless verdict"),
-    "wrong_pod_is_stale": (879, "needless verdict"),
+    "wrong_pod_is_stale": (1179, "needless verdict"),
     "own_writes_are_doubted": (1246, "lost write"),
     "ready_after_a_verdict": (1246, "stale reads"),
     "incoming_syncs_are_overlooked": (1000, "needless verdict"),

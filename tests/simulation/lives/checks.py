@@ -163,9 +163,12 @@ class Checks:
             one.answers[receiver] = self._heard_by(receiver)
             if not (one.is_ready or other.is_ready):
                 one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
-            for values, heard in one.at_opening, (one.values, self._may_have_heard(sender)):
-                if values - other.values <= self._deletes.keys():
-                    other.copy.may_have_heard = _latest(other.copy.may_have_heard, heard)
+            self._pass_on(one.values, self._may_have_heard(sender), to=other)
+
+    def _pass_on(self, values, heard, to):
+        """Notes that `to` may have heard what a sender had, if it holds the sender's `values`."""
+        if values - to.values <= self._deletes.keys():
+            to.copy.may_have_heard = _latest(to.copy.may_have_heard, heard)
 
     def after_step(self, sidecar):
         if not (truth := self._truths.get(sidecar)):
@@ -224,6 +227,7 @@ class Checks:
             answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
             one.copy.heard = one.copy.noticed = _latest(one.copy.heard, answered)
             one.copy.answered.clear()
+            self._pass_on(*one.at_opening, to=other)
         if not result.in_sync:
             return
         other.copy.heard = _latest(other.copy.heard, answered)
