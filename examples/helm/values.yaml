@@ -7,7 +7,7 @@ env: # put numbers in quotes
   # REDIS_URL: redis://localhost:6379 # with REDIS_PORT below
 
 gossipcar: # deploy/helm/values.yaml lists all values
-  image: registry.example.com/gossipcar:0.13.0
+  image: registry.example.com/gossipcar:0.14.0
   serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
   secretName: gossipcar-peers # create this Secret once, and keep it
   mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes

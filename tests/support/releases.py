@@ -26,6 +26,7 @@ RELEASES = {
     "0.10.0": "b9656e9bf2c8f7f54276813847a24999da5e543a",
     "0.11.0": "bc602b453005a0322306682ac0652647a53e951c",
     "0.12.0": "c2dd937b9aa51265a34da0357ea63d2021777447",
+    "0.13.0": "4a35babd589e3a7495e6148ba8786fd4f428b3e8",
 }
 """The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 
