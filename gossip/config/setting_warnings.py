@@ -18,9 +18,9 @@ UNKNOWN_CHART_VALUES = "UNKNOWN_CHART_VALUES"
 """The variable in which the Helm chart lists the values that it doesn't know, separated by commas."""
 
 CHART_VALUES = (
-    "image", "serviceName", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile", "seedPrune",
-    "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl", "disabledAlerts", "env", "volumeMounts",
-    "resources", "securityContext",
+    "image", "serviceName", "readyService", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile",
+    "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl", "disabledAlerts", "env",
+    "volumeMounts", "resources", "securityContext",
 )  # fmt: skip
 
 _NAMES = [setting.name for setting in SETTINGS]
@@ -80,10 +80,12 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"the password in {passwords} is ignored, so clients need none: {USE_TOKEN_FILE}")
     if (interval := settings.gossip_interval) in _MEANT_AS_MILLISECONDS:
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
+    if settings.ready_dns_name and not settings.is_strict:
+        mistakes.append("READY_DNS_NAME has no effect, so a rollout can lose the map: set BOOTSTRAP_POLICY=strict")
     mistakes += map(_explain_chart_value, filter(None, environ.get(UNKNOWN_CHART_VALUES, "").split(",")))
     mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *find_unlikely_prefixes(settings)]
-    open_ports = filter(None, (open_peer_port_warning(settings), _open_client_port_warning(settings)))
-    return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in open_ports)]
+    risks = open_peer_port_warning(settings), _tls_mode_warning(settings), _open_client_port_warning(settings)
+    return [*(NodeWarning("settings", t) for t in mistakes), *(NodeWarning("security", t) for t in risks if t)]
 
 
 def _explain_chart_value(name: str) -> str:
@@ -174,6 +176,21 @@ def open_peer_port_warning(settings: Settings) -> str:
     if settings.checks_admission:
         return f"the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); {advice}"
     return f"anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); {advice}"
+
+
+def _tls_mode_warning(settings: Settings) -> str:
+    """Returns a warning that names the next step of an unfinished move to or from TLS; empty if there is none."""
+    mode = f"PEER_TLS_MODE={settings.peer_tls_mode}"
+    if not settings.peer_tls_cert:
+        advice = "set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, or remove PEER_TLS_MODE"
+        return f"{mode} has no effect without a certificate: {advice}" if "peer_tls_mode" in settings.explicit else ""
+    if settings.requires_tls:
+        return ""
+    if settings.calls_with_tls:
+        risk, forward, back = "accepts peers without TLS", "required", "PEER_TLS_MODE=allowed"
+    else:
+        risk, forward, back = "calls its peers without TLS", "preferred", "without PEER_TLS_MODE and the certificate"
+    return f"{mode} {risk}; once all pods have this mode, roll out PEER_TLS_MODE={forward}, or to remove TLS, {back}"
 
 
 def _open_client_port_warning(settings: Settings) -> str:

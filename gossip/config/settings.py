@@ -240,10 +240,12 @@ _FORMAT = _choice_type("format", "logfmt or json", {"logfmt": "logfmt", "text": 
 def _mode_type(unit: str, *modes: str) -> ValueType:
     """Returns the type of a setting that names one of `modes`, in any case, with `_` or a space in place of `-`."""
     by_letters = {mode.replace("-", ""): mode for mode in modes}
-    return ValueType(unit, " or ".join(modes), lambda text: by_letters[re.sub("[-_ ]", "", text.lower())])
+    listed = f"{', '.join(modes[:-1])} or {modes[-1]}"
+    return ValueType(unit, listed, lambda text: by_letters[re.sub("[-_ ]", "", text.lower())])
 
 
 _SECRET_MODE = _mode_type("mode", "required", "permissive")
+_TLS_MODE = _mode_type("mode", "allowed", "preferred", "required")
 _ADMISSION = _mode_type("admission", "any", "discovered")
 _BOOTSTRAP_POLICY = _mode_type("policy", "best-effort", "strict")
 _EVICTION_POLICY = _mode_type("policy", "volatile-lru", "allkeys-lru")
@@ -341,12 +343,16 @@ class Settings:
     peer_tls_cert: str = _setting("", _FILE, "This node's certificate in PEM, for mutual TLS between peers")
     peer_tls_key: str = _setting("", _FILE, "Private key of PEER_TLS_CERT in PEM")
     peer_tls_ca: str = _setting("", _FILE, "CA certificates, in PEM, that sign the certificates of all peers")
+    peer_tls_mode: str = _setting("required", _TLS_MODE,
+        "Step of a move to TLS: allowed also accepts TLS, preferred also calls with it, required accepts nothing else")
     health_port: int = _setting(str(DEFAULT_HEALTH_PORT), _PORT,
         "Port for health checks and metrics if peers use TLS, because kubelets and Prometheus have no peer "
         "certificate")
     peers: tuple[Address, ...] = _setting("", _PEERS, "Static list of peers, for use with or without SERVICE_DNS_NAME")
     service_dns_name: str = _setting("", _DNS_NAME,
         "DNS name of a headless Service, whose A and AAAA records are the peers")
+    ready_dns_name: str = _setting("", _DNS_NAME,
+        "DNS name of a headless Service that lists only the ready pods; a strict node waits for their map")
     my_pod_name: str = _setting("", _NAME, "Name of this node in statistics and on the status page")
     my_pod_ip: str = _setting("", _IP, "This node's own IP address, which it advertises to peers and does not call")
     bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
@@ -421,13 +427,28 @@ class Settings:
         return self.peer_secret_mode == "permissive"  # noqa: S105
 
     @property
+    def is_strict(self) -> bool:
+        """Whether a new node stays unready while a peer may have the map."""
+        return self.bootstrap_policy == "strict"
+
+    @property
+    def calls_with_tls(self) -> bool:
+        """Whether this node's own requests to peers use TLS."""
+        return bool(self.peer_tls_cert) and self.peer_tls_mode != "allowed"
+
+    @property
+    def requires_tls(self) -> bool:
+        """Whether the peer port accepts only TLS."""
+        return bool(self.peer_tls_cert) and self.peer_tls_mode == "required"
+
+    @property
     def authenticates_peers(self) -> bool:
         """Whether each peer must prove that it has a secret or a certificate."""
-        return bool(self.peer_tls_cert or (self.peer_secret_file and not self.is_permissive))
+        return self.requires_tls or bool(self.peer_secret_file and not self.is_permissive)
 
     @property
     def checks_admission(self) -> bool:
-        """Whether the peer port accepts unsigned requests only from the nodes that peer discovery lists."""
+        """Whether a peer without a signature or a certificate is accepted only if discovery lists it."""
         return self.peer_admission == "discovered" and not self.authenticates_peers
 
     @property
@@ -548,6 +569,7 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     _check_limits(settings)
     _check_eviction(settings)
     _check_ports(settings)
+    _check_services(settings)
     return settings
 
 
@@ -581,6 +603,15 @@ def _check_eviction(settings: Settings) -> None:
         raise SettingError(
             "EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, which protects the other keys from "
             "eviction: remove EVICTION_POLICY"
+        )
+
+
+def _check_services(settings: Settings) -> None:
+    """Raises SettingError if READY_DNS_NAME names the peers' Service, which also lists pods that are not ready."""
+    if settings.ready_dns_name and settings.ready_dns_name == settings.service_dns_name:
+        raise SettingError(
+            f"READY_DNS_NAME={settings.ready_dns_name} is not allowed: SERVICE_DNS_NAME has it; name a second Service, "
+            "without publishNotReadyAddresses"
         )
 
 

@@ -36,6 +36,7 @@ from gossip.security.credentials import Credentials
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer
 from gossip.sync.push.wait_setting import WaitSetting
+from gossip.sync.wire.faults import explain_failed_handshake
 from gossip.sync.wire.messages import TlsFailed
 
 
@@ -150,7 +151,9 @@ class PortLayer:
     def _open_peer_ports(self) -> None:
         """Opens the peer port, with mutual TLS if there are certificates, and the health port if it is separate."""
         settings, services, certificates = self._settings, self.peer_services, self._credentials.certificates
-        tls = ServerTls(certificates.server, partial(services.faults.report, TlsFailed.kind)) if certificates else None
+        tls = None
+        if certificates:
+            tls = ServerTls(certificates.server, self._report_failed_handshake, is_optional=not settings.requires_tls)
         server = partial(HttpServer, limits=PEER_LIMITS, before_serving=self._before_serving)
         room = WaitingRoom(ThreadPool("peer", PEER_THREADS))
         make = partial(
@@ -160,6 +163,9 @@ class PortLayer:
         if settings.opens_health_port:
             make = partial(server, route=self._router([route.bind(self.status) for route in HEALTH_ROUTES]))
             self.servers["health"] = open_servers(settings.peer_host, settings.health_port, make, name="HEALTH_PORT")
+
+    def _report_failed_handshake(self, host: str, error: OSError) -> None:
+        self.peer_services.faults.report(TlsFailed.kind, explain_failed_handshake(host, error))
 
     def client_router(self) -> Router:
         """Returns the router of the client port."""

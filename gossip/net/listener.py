@@ -52,8 +52,8 @@ class Listener(socketserver.TCPServer):
         self.threads = threads or ThreadPool("connection")
         self.before_serving = before_serving
         self.stopping = False
-        self._open: dict[socket.socket, Any] = {}
-        """The open connections by their sockets, without rejected ones."""
+        self._open: dict[Any, Any] = {}
+        """The open connections by what `get_request` has returned for them, without rejected ones."""
         files = open_files_limit()
         self._first_spare = max(files / 2, files - limits.spare_files)
         """The lowest file descriptor number that is kept for the rest of the process."""

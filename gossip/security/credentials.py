@@ -222,11 +222,8 @@ class Credentials(NamedTuple):
     certificates: Certificates | None
     tokens: Callable[[], tuple[bytes, ...]]
     """Returns the access tokens that are currently valid. An empty result means that clients need no token."""
-
-    @property
-    def client_tls(self) -> Callable[[], ssl.SSLContext] | None:
-        """A function that returns the current TLS context for connecting to peers, or None without peer TLS."""
-        return self.certificates.client if self.certificates else None
+    client_tls: Callable[[], ssl.SSLContext] | None = None
+    """Returns the current TLS context for connecting to peers; None if this node calls them without TLS."""
 
     def expiries(self) -> list[Expiry]:
         """Returns the certificates in use that are near their end; none without peer TLS."""
@@ -239,7 +236,8 @@ def load_credentials(settings: Settings) -> Credentials:
     signer = Signer(secrets, settings.cluster_name, permissive=settings.is_permissive) if secrets else None
     certificates = _load_certificates(settings)
     tokens = _load_lines("CLIENT_TOKEN_FILE", settings.client_token_file, read_tokens)
-    return Credentials(signer, certificates, tokens or (lambda: ()))
+    client_tls = certificates.client if certificates and settings.calls_with_tls else None
+    return Credentials(signer, certificates, tokens or (lambda: ()), client_tls)
 
 
 def _load_lines(

@@ -6,8 +6,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import requests
-
 from tests.support.cluster import are_in_sync
 from tests.support.dns_server import Dnsmasq
 from tests.support.freezing import freeze
@@ -47,6 +45,10 @@ class Deployment(ExitStack):
         """Lets the nodes that start from now on run this release, with further flags."""
         self._root, self._flags = ROOT, [(*flags, *more_flags) for flags in self._flags]
 
+    def reconfigure(self, *flags: str, root: Path = ROOT) -> None:
+        """Lets the nodes that start from now on run the code in `root`, with only these flags."""
+        self._root, self._flags = root, [flags] * 3
+
     def _publish(self, *hosts: str) -> None:
         self._dns.hosts(*(f"{host} gossip.test" for host in hosts))
 
@@ -67,7 +69,7 @@ class Deployment(ExitStack):
         return self.enter_context(node)
 
     def _is_ready(self, number: int) -> bool:
-        return requests.get(f"http://{self._hosts[number]}:{self._peer_port}/readyz", timeout=10).ok
+        return not self.nodes[number].stats()["notReadyBecause"]
 
     def _wait_until_healthy(self) -> None:
         wait_until(lambda: all(map(self._is_ready, range(3))) and are_in_sync(self.nodes), 90, "ready nodes in sync")
@@ -93,6 +95,14 @@ class Deployment(ExitStack):
             for number in numbers:
                 self.nodes[number].process.send_signal(signal.SIGCONT)
         self._wait_until_healthy()
+
+    def start_further_node(self) -> RunningNode:
+        """Returns a fourth node, as a rollout starts one. It may never turn ready."""
+        self._hosts.append(next(self._new_hosts))
+        self._ports.append(free_ports(2))
+        self._flags.append(self._flags[-1])
+        self._publish(*self._hosts)
+        return self._start(-1)
 
     @contextmanager
     def replaced(self, number: int) -> Iterator[RunningNode]:

@@ -34,6 +34,8 @@ class FakeSocket:
 class FakeTimedSocket:
     """What a `Reader` needs of a `TimedSocket`. It receives the given chunks, and then the end of the stream."""
 
+    has_tls = False
+
     def __init__(self, chunks: Iterable[bytes]) -> None:
         self._socket = FakeSocket(chunks)
 

@@ -22,7 +22,7 @@ class PeerHandler(RequestHandler):
     """Passes a small message on straight from the received bytes, and serves other requests like any handler."""
 
     def __init__(self, services: PeerServices, connection: Any, address: Any, server: HttpServer) -> None:
-        self._services = services
+        self._services = services.for_sender(connection.reader)
         super().__init__(connection, address, server)
 
     def serve(self) -> None:

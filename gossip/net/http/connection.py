@@ -15,6 +15,9 @@ from gossip.net.http.response import Response, StreamResponse, encode_head
 from gossip.net.http.timed_socket import TimedSocket
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES, Limits, MemoryBudget
 
+_TLS_HANDSHAKE = b"\x16"
+"""The first byte of a TLS connection. No HTTP request begins with it."""
+
 _AT_ONCE: MonotonicSeconds = -math.inf
 """The deadline of an operation that must not block."""
 
@@ -24,8 +27,10 @@ class ServerTls(NamedTuple):
 
     context: Callable[[], ssl.SSLContext]
     """Returns the TLS context for the next connection. Certificates may change while the node runs."""
-    failed: Callable[[str], None]
-    """Callback that receives an error message for each failed TLS handshake."""
+    failed: Callable[[str, OSError], None]
+    """Gets the client's IP address and the error of each failed TLS handshake."""
+    is_optional: bool = False
+    """Whether clients may also speak plain HTTP. A connection's first byte shows which protocol it has."""
 
 
 class Connection:
@@ -80,13 +85,21 @@ class Connection:
         return now >= self._deadline or now >= self._io.ends_at or self.is_ending
 
     def handshake(self, tls: ServerTls) -> None:
-        """Performs the TLS handshake. Raises OSError. After a TLS error, it lingers, so the client gets the alert."""
-        about_to_block()
+        """Performs the TLS handshake, unless TLS is optional and the client begins otherwise. Raises OSError.
+
+        After a TLS error, the connection lingers, so that the client gets the alert.
+        """
         self.needs_handshake = False
+        if tls.is_optional and self._io.peek_first_byte(self._deadline) != _TLS_HANDSHAKE:
+            self._io.drop_tls()
+            self.socket = self._io.socket
+            return
+        about_to_block()
         try:
             self._io.handshake(self._deadline)
         except OSError as error:
-            tls.failed(f"TLS handshake with {self.client_ip} failed: {error}")
+            if not self.is_ending:  # or the server itself has cut the handshake short
+                tls.failed(self.client_ip, error)
             if not isinstance(error, ssl.SSLError):
                 raise
             self.expect_no_request()

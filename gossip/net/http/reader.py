@@ -48,6 +48,11 @@ class Reader:
         """When bytes were last added to the buffer."""
 
     @property
+    def has_tls(self) -> bool:
+        """Whether the connection uses TLS."""
+        return self._socket.has_tls
+
+    @property
     def has_unread_bytes(self) -> bool:
         """Whether the buffer holds received bytes that have not been read yet."""
         return self._position < len(self._buffer)

@@ -65,6 +65,11 @@ class Request:
         return self._reader.client_ip
 
     @property
+    def has_tls(self) -> bool:
+        """Whether the request has come over TLS."""
+        return self._reader.has_tls
+
+    @property
     def has_body(self) -> bool:
         """Whether the request has a Content-Length above 0, or a chunked body that is not known to be empty."""
         return self._body != b"" if self.head.framing.chunked else bool(self.head.framing.length)

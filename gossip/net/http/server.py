@@ -119,7 +119,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
         if is_rejected:
             self._reject(connection, max_others=0 if takes_spare_file else max_rejected(self.limits))
             raise ConnectionRefusedError
-        self._open[client] = connection
+        self._open[connection] = connection
         return connection, address
 
     def process_request(self, request: Any, client_address: Any) -> None:
@@ -155,7 +155,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
             self.close_request(request)
 
     def close_request(self, request: Any) -> None:
-        self._open.pop(request.socket, None)
+        self._open.pop(request, None)
         request.close()
         self._has_closed.set()
 
@@ -196,12 +196,14 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     def _end(self, connections: Iterable[Connection]) -> None:
         for connection in connections:
-            self._open.pop(connection.socket, None)
+            self._open.pop(connection, None)
             connection.end()
 
     def _reject(self, connection: Connection, max_others: int) -> None:
         """Refuses a new client with 503. Only the latest `max_others` rejected connections stay open beside it."""
-        if self.tls:  # an error can't be sent before the TLS handshake
+        # An error can't be sent before the TLS handshake. If TLS is optional, the client's protocol is not known yet.
+        # It gets the plain error, which also tells a TLS client that a server runs here.
+        if self.tls and not self.tls.is_optional:
             connection.close()
             return
         now = time.monotonic()

@@ -52,6 +52,10 @@ class TimedSocket:
         """Keeps a shutdown from hitting another socket, which has got the file descriptor after `close`."""
 
     @property
+    def has_tls(self) -> bool:
+        return self._tls is not None
+
+    @property
     def has_decrypted_bytes(self) -> bool:
         """Whether TLS holds received bytes, which no poll reports."""
         return self._tls is not None and self._tls.pending() > 0
@@ -94,6 +98,22 @@ class TimedSocket:
         for data in join_small(chunks, COALESCE_BYTES, max_bytes=SMALL_BODY_BYTES):
             self.send(data, deadline)
 
+    def peek_first_byte(self, deadline: MonotonicSeconds) -> bytes:
+        """Returns the first byte of a new connection without consuming it; nothing if the client has closed."""
+        while True:
+            try:
+                return self._peek()
+            except BlockingIOError:
+                self._await(_READ, deadline)
+
+    def drop_tls(self) -> None:
+        """Turns a TLS socket into a plain one with the same file descriptor. Call this in place of `handshake`."""
+        with self._closing:
+            plain = socket.socket(fileno=self.socket.detach())
+            plain.setblocking(False)
+            self.socket = plain
+        self._tls, self.ends_at = None, math.inf
+
     def handshake(self, deadline: MonotonicSeconds) -> None:
         """Performs the server's side of the TLS handshake."""
         assert self._tls
@@ -110,7 +130,7 @@ class TimedSocket:
     def has_input(self) -> bool:
         """Returns whether the socket holds received bytes. Consumes none, and doesn't block. Thread-safe."""
         try:
-            return bool(socket.socket.recv(self.socket, 1, socket.MSG_PEEK))  # `SSLSocket.recv` can't peek
+            return bool(self._peek())
         except OSError:
             return False
 
@@ -123,6 +143,9 @@ class TimedSocket:
     def close(self) -> None:
         with self._closing:
             self.socket.close()
+
+    def _peek(self) -> bytes:
+        return socket.socket.recv(self.socket, 1, socket.MSG_PEEK)  # `SSLSocket.recv` can't peek
 
     def _check_lifetime(self) -> None:
         if time.monotonic() >= self.ends_at:

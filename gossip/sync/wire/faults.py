@@ -23,6 +23,7 @@ from gossip.sync.wire.messages import (
     NOT_ADMITTED,
     OTHER_CLUSTER,
     OTHER_CLUSTER_ADVICE,
+    TLS_STEPS,
     CertificateExpired,
     Denied,
     NobodyListens,
@@ -35,6 +36,7 @@ from gossip.sync.wire.messages import (
     PeerTimedOut,
     SignatureRejected,
     TlsFailed,
+    TlsNotAccepted,
     UnexpectedAnswer,
 )
 
@@ -53,6 +55,9 @@ _NODE_ERRORS = {
     500: PeerBusy,
 }
 """The fault for each other status with which a node answers a node."""
+
+_NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST")
+"""OpenSSL's reasons if the other side of a handshake speaks plain HTTP."""
 
 _CLOSED = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
 
@@ -108,4 +113,16 @@ def _tls_fault(address: Address, error: ssl.SSLError) -> TlsFailed:
         )
     if "certificate has expired" in str(error):
         return CertificateExpired(f"the certificate of {address} has expired: renew PEER_TLS_CERT there ({error})")
+    if _is_plain(error):
+        return TlsNotAccepted(f"TLS with {address} failed: it answers without TLS; {TLS_STEPS}")
     return TlsFailed(f"TLS with {address} failed: {error}")
+
+
+def explain_failed_handshake(host: str, error: OSError) -> str:
+    """Returns the log's text for a failed handshake on this node's peer port."""
+    cause = f"it calls without TLS; if it is a peer, {TLS_STEPS}" if _is_plain(error) else error
+    return f"TLS handshake with {host} failed: {cause}"
+
+
+def _is_plain(error: OSError) -> bool:
+    return getattr(error, "reason", None) in _NO_TLS

@@ -190,12 +190,20 @@ class TlsFailed(PeerFault):
     refusal = "TLS fails; compare PEER_TLS_CERT and PEER_TLS_CA"
 
 
-class TlsRequired(TlsFailed):
-    """The peer speaks TLS, and this node doesn't."""
+TLS_STEPS = "skip no step of PEER_TLS_MODE when you add or remove TLS (docs/operate/security.md#move-to-tls)"
+"""Advice for two nodes of which one calls with a protocol that the other doesn't accept."""
 
-    refusal = (
-        "it requires TLS; set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, or see docs/operate/security.md#move-to-tls"
-    )
+
+class TlsRequired(TlsFailed):
+    """The peer accepts only TLS, and this node calls without it."""
+
+    refusal = f"it requires TLS; {TLS_STEPS}"
+
+
+class TlsNotAccepted(TlsFailed):
+    """This node calls with TLS, and the peer answers without it."""
+
+    refusal = f"it answers without TLS; {TLS_STEPS}"
 
 
 class CertificateExpired(TlsFailed):

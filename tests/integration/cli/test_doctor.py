@@ -220,11 +220,8 @@ def tls_and_token(folder: Path) -> list[str]:
 
 
 SECRET = "one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes ("
-TLS = "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA) ("
-NO_TLS = (
-    "it requires TLS, which is not set up here: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA on all nodes "
-    "(127.0.0.1:"
-)
+TLS = "TLS with 127.0.0.1:{} failed: it answers without TLS; skip no step of PEER_TLS_MODE"
+NO_TLS = "127.0.0.1:{} requires TLS, but this node calls without it; skip no step of PEER_TLS_MODE"
 
 Flags = Callable[[Path], list[str]]
 
@@ -248,7 +245,7 @@ def test_node_with_other_credentials_is_recognized(
     assert report.status == 1
     (line,) = report.about(f"PEER_PORT {node.peer_port}")
     problem = "the program on this port, possibly a node with other settings, gave no valid answer"
-    assert line.startswith(f"wrong PEER_PORT {node.peer_port}: {problem}: {reason}"), line
+    assert line.startswith(f"wrong PEER_PORT {node.peer_port}: {problem}: {reason.format(node.peer_port)}"), line
 
 
 def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:

@@ -203,7 +203,7 @@ def test_renewed_files_are_used_once_they_fit_together(authority: Authority, for
 @pytest.mark.parametrize("unfinished", [b"", PUT[:10], PUT[:-1]])
 def test_tls_connection_ends_after_its_time_even_within_a_request(authority: Authority, unfinished: bytes) -> None:
     certificates = issue(authority)
-    limits, tls = Limits(tls_seconds=3), ServerTls(certificates.server, lambda sentence: None)
+    limits, tls = Limits(tls_seconds=3), ServerTls(certificates.server, lambda host, error: None)
     with serving(limits=limits, tls=tls) as server, certificates.client().wrap_socket(connect(server)) as client:
         client.sendall(PUT + unfinished)
         assert statuses(receive_all(client)) == [200], "otherwise, idle connections and requests have 10 s and more"

@@ -1,5 +1,6 @@
 """TLS between peers: certificates that are renewed, foreign or expired, and slow or wrong clients at the port."""
 
+import os
 import select
 import socket
 import ssl
@@ -249,3 +250,101 @@ def test_refused_client_can_read_the_reason_whatever_it_still_sends(authority: A
             connection.sendall(b"POST /exchange HTTP/1.1\r\n")
         with pytest.raises(ssl.SSLError, match="alert certificate expired"):
             connection.recv(1)
+
+
+OPTIONAL_MODES = ["--peer-tls-mode=allowed", "--peer-tls-mode=preferred"]
+
+
+@pytest.mark.parametrize("mode", OPTIONAL_MODES)
+def test_port_with_optional_tls_serves_both_protocols_beside_silent_clients(authority, mode, tmp_path):
+    foreign = client_context(authority, "")
+    foreign.load_cert_chain(*Authority(tmp_path).issue())
+    flags = endless("gossip.net.limits.Limits.handshake_seconds", "gossip.net.limits.Limits.tls_seconds")
+    with RunningNode(HEALTH, mode, *authority.flags(), python_flags=flags) as node, ExitStack() as stack:
+        silent = [stack.enter_context(socket.create_connection(("127.0.0.1", node.peer_port), 30)) for _ in range(50)]
+        socket.create_connection(("127.0.0.1", node.peer_port)).close()
+        assert requests.get(f"{node.peer_url}/healthz", timeout=30).text == "alive\n"
+        assert is_served(node, client_context(authority))
+        assert "TLS failed" not in node.log
+        silent[0].sendall(GET_HEALTH)
+        assert silent[0].recv(1000).startswith(b"HTTP/1.1 200 OK\r\n")
+        assert not is_served(node, foreign)
+        assert not is_served(node, client_context(authority, ""))
+
+
+def test_port_with_optional_tls_closes_a_silent_connection_and_answers_503_at_its_limit(authority):
+    with RunningNode(HEALTH, OPTIONAL_MODES[0], *authority.flags()) as node:
+        with socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as silent:
+            assert silent.recv(1) == b""
+        assert "TLS failed" not in node.log
+    flags = endless("gossip.net.limits.Limits.handshake_seconds", "gossip.net.limits.Limits.tls_seconds")
+    with RunningNode(HEALTH, OPTIONAL_MODES[0], *authority.flags(), python_flags=flags) as node, ExitStack() as stack:
+        for _ in range(128):
+            stack.enter_context(socket.create_connection(("127.0.0.1", node.peer_port), timeout=10))
+        assert requests.get(f"{node.peer_url}/healthz", timeout=10).status_code == 503
+        stack.close()
+        wait_until(lambda: is_served(node, client_context(authority)))
+
+
+@pytest.mark.parametrize("mode", OPTIONAL_MODES)
+def test_peer_without_a_certificate_needs_the_secret_until_tls_is_required(authority, mode, tmp_path):
+    (tmp_path / "secret").write_text("a secret, at random\n")
+    secret = f"--peer-secret-file={tmp_path}/secret"
+    with RunningNode(HEALTH, mode, secret, *authority.flags()) as node:
+        node.put("ours", b"1")
+        peers = f"--peers=127.0.0.1:{node.peer_port}"
+        with RunningNode(peers, FAST) as stranger, RunningNode(peers, FAST, secret) as peer:
+            wait_until(lambda: peer.get("ours") == b"ours=1\n")
+            wait_until(lambda: "answered 401" in stranger.log)
+            assert stranger.stats()["entries"] == "0"
+
+
+@pytest.mark.parametrize("mode", OPTIONAL_MODES)
+def test_only_a_peer_without_a_certificate_needs_admission_until_tls_is_required(authority, mode):
+    with RunningNode(HEALTH, mode, "--peer-admission=discovered", *authority.flags()) as node:
+        node.put("ours", bytes(200_000))
+        peers = f"--peers=127.0.0.1:{node.peer_port}"
+        with RunningNode(peers, FAST) as stranger, RunningNode(peers, FAST, HEALTH, *authority.flags()) as peer:
+            wait_until(lambda: peer.get("ours"))
+            for size in (1, 200_000):  # the port has a path for small messages, and one for large ones
+                url = f"{peer.url}/map?k={size}&wait=1&timeout=20"
+                assert requests.put(url, data=os.urandom(size), timeout=30).status_code == 201
+            wait_until(lambda: node.stats()["nStrangerReqs"] != "0")
+            assert stranger.stats()["entries"] == "0"
+
+
+@pytest.mark.parametrize(
+    ("mode", "warning"),
+    [
+        (
+            "allowed",
+            "PEER_TLS_MODE=allowed calls its peers without TLS; once all pods have this mode, roll out "
+            "PEER_TLS_MODE=preferred, or to remove TLS, without PEER_TLS_MODE and the certificate",
+        ),
+        (
+            "Preferred",
+            "PEER_TLS_MODE=preferred accepts peers without TLS; once all pods have this mode, roll out "
+            "PEER_TLS_MODE=required, or to remove TLS, PEER_TLS_MODE=allowed",
+        ),
+        ("required", None),
+    ],
+)
+def test_doctor_and_log_name_the_next_step(authority, mode, warning):
+    flags = HEALTH, "--peer-host=127.0.0.1", f"--peer-tls-mode={mode}", *authority.flags()
+    with RunningNode(*flags) as node:
+        report = doctor(*flags, f"--client-port={node.client_port}", f"--peer-port={node.peer_port}")
+        assert report.about("security") == ([f"warning security: {warning}"] if warning else [])
+        assert (str(warning) in node.log) is bool(warning)
+
+
+def test_stop_during_a_handshake_is_no_fault(authority):
+    flags = endless("gossip.net.limits.Limits.handshake_seconds", "gossip.net.limits.Limits.tls_seconds")
+    with (
+        RunningNode(HEALTH, *authority.flags(), python_flags=flags) as node,
+        socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as slow,
+    ):
+        slow.sendall(b"\x16")
+        assert is_served(node, client_context(authority))
+        node.process.terminate()
+        assert node.process.wait(30) == 0
+        assert "TLS failed" not in node.log

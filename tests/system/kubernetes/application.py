@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 import uuid
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -185,14 +185,22 @@ class Application:
     def in_pod(self, pod: str, program: str, text: str = "", seconds: float = 120) -> str:
         return self.run("exec", "-i", pod, "-c", "app", "--", "python", "-c", program, text=text, seconds=seconds)
 
-    def write_old_keys(self) -> None:
+    def doctor(self, pod: str) -> tuple[int, list[str]]:
+        """Returns the doctor's exit status in a pod, and its lines that are not `ok`."""
+        command = ["kubectl", "-n", self.namespace, "exec", pod, "-c", "gossipcar", "--", "gossipcar", "doctor"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+        print(done.stdout)
+        return done.returncode, [line for line in done.stdout.splitlines() if not line.startswith("ok")]
+
+    def write_old_keys(self, pods: Sequence[str] = ()) -> None:
         """Write the keys that pods expect to find from now on, and give them time to get the keys.
 
-        If a pod doesn't get them, its application notices.
+        If a pod doesn't get them, its application notices. `pods` replace those of `k8s-deploy.yaml`.
         """
-        self.in_pod(self.pod_names()[0], WRITE.format(count=len(OLD_KEYS)))
+        pods = pods or self.pod_names()
+        self.in_pod(pods[0], WRITE.format(count=len(OLD_KEYS)))
         with suppress(AssertionError):
-            wait_until(lambda: not any(self.missing(pod, OLD_KEYS) for pod in self.pod_names()), 40)
+            wait_until(lambda: not any(self.missing(pod, OLD_KEYS) for pod in pods), 40)
         self._checked = len(self._notes())
 
     def expect_empty_map(self) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.config.setting_warnings import find_guessed, find_setting_warnings
-from gossip.config.settings import SETTINGS, load_settings
+from gossip.config.settings import SETTINGS, SettingError, load_settings
 
 
 def warnings(**environ):
@@ -121,3 +121,27 @@ def test_cache_prefix_that_looks_like_something_else_gets_advice(values, advice)
 
 def test_usual_cache_prefixes_get_no_warning():
     assert warnings(CACHE_PREFIXES="db1:,cache/,:1:,1:,v2,offers,no:,cache:1,flask_cache_,/pages/") == warnings()
+
+
+@pytest.mark.parametrize("mode", ["allowed", "preferred", "required"])
+def test_tls_mode_without_a_certificate_is_warned_about(mode):
+    assert warnings(PEER_HOST="127.0.0.1", PEER_TLS_MODE=mode) == [
+        f"PEER_TLS_MODE={mode} has no effect without a certificate: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, "
+        "or remove PEER_TLS_MODE"
+    ]
+
+
+@pytest.mark.parametrize(("mode", "is_open"), [("allowed", True), ("preferred", True), ("required", False)])
+def test_peer_port_is_open_until_tls_is_required(mode, is_open):
+    found = warnings(PEER_TLS_CERT="tls.crt", PEER_TLS_MODE=mode)
+    assert any(text.startswith("anyone who can connect to the peer port") for text in found) is is_open
+
+
+def test_ready_list_needs_the_strict_policy_and_a_service_of_its_own():
+    names = {"PEER_HOST": "127.0.0.1", "SERVICE_DNS_NAME": "peers", "READY_DNS_NAME": "ready"}
+    assert warnings(**names, BOOTSTRAP_POLICY="strict") == []
+    assert warnings(**names) == [
+        "READY_DNS_NAME has no effect, so a rollout can lose the map: set BOOTSTRAP_POLICY=strict"
+    ]
+    with pytest.raises(SettingError, match="READY_DNS_NAME=peers is not allowed: SERVICE_DNS_NAME has it"):
+        warnings(**names | {"READY_DNS_NAME": "peers"})
