@@ -93,7 +93,9 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
     except SettingError as error:
         return _fail(errors, str(error), BAD_SETTING)
     except DnsUnavailable as error:
-        return _fail(errors, f"SERVICE_DNS_NAME={settings.service_dns_name} cannot be looked up: {error}", BAD_SETTING)
+        setting = "SERVICE_DNS_NAME" if settings.service_dns_name else "READY_DNS_NAME"
+        name = settings.service_dns_name or settings.ready_dns_name
+        return _fail(errors, f"{setting}={name} cannot be looked up: {error}", BAD_SETTING)
     except PortUnavailable as error:
         return _fail(errors, _explain_port_error(error, settings), CANNOT_START)
     _announce(node, settings)

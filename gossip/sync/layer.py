@@ -48,13 +48,14 @@ class SyncLayer:
             peers, network.transport, context.faults, context.metrics, now, context.clock.wall
         )
 
-        is_strict = settings.bootstrap_policy == "strict"
+        self._ready_pods = ready_pods = network.ready_pods
         restraint = Restraint(store, network.ask_map_size)
         self.pauses = PauseDetector(lambda seconds: self.catch_up.on_pause(seconds), now, context.clock.wall, threads)
         running_time = self.pauses.running_time  # a paused node asks nobody, so its peers' time must not run out
         renames = RenameGuard(settings, peers, discoveries, network.ask_foreign_map, running_time)
-        bootstrap = Bootstrap(peers, discoveries, running_time, threads, on_copied, is_strict, restraint, renames)
-        self.bootstrap = bootstrap
+        self.bootstrap = bootstrap = Bootstrap(
+            peers, discoveries, ready_pods, running_time, threads, on_copied, settings.is_strict, restraint, renames
+        )
 
         self.metadata = Metadata(store, bootstrap, settings)
         self.protocol = protocol = PeerProtocol(store, self.metadata, rng, network.message_budget)
@@ -80,6 +81,8 @@ class SyncLayer:
         """Starts the threads."""
         for discovery in self.discoveries:
             discovery.start(is_urgent=lambda: self._is_stopping or self.bootstrap.is_searching())
+        if self._ready_pods:
+            self._ready_pods.start(is_urgent=lambda: True)
         self.loop.start()
         self.pauses.start()
         self.replicator.start()
@@ -87,6 +90,8 @@ class SyncLayer:
     def tick(self) -> None:
         """Does one second's upkeep."""
         self.bootstrap.advance()
+        if self._ready_pods and self.bootstrap.is_ready:
+            self._ready_pods.stop(timeout=0)  # only the first copy is strict
         self.bootstrap.reads.end_overdue_hold()
         self.metadata.staleness.tick()
         self.stranded.check()
@@ -111,3 +116,5 @@ class SyncLayer:
         self.bootstrap.reads.refuse_held_reads()
         for discovery in self.discoveries:
             discovery.stop(timeout=0)
+        if self._ready_pods:
+            self._ready_pods.stop(timeout=0)

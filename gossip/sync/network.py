@@ -8,7 +8,7 @@ from gossip.security.credentials import Credentials
 from gossip.store.layer import store_limits
 from gossip.sync.bootstrap.restraint import ask_map_size
 from gossip.sync.peers.admission import fetch_token_hash, new_claim
-from gossip.sync.peers.discovery import find_sources, known_peers
+from gossip.sync.peers.discovery import find_ready_pods, find_sources, known_peers
 from gossip.sync.peers.readiness import ask_foreign_map, ask_readiness
 from gossip.sync.push.replicator import Replicator
 from gossip.sync.wire.connection import get, get_plain
@@ -22,6 +22,7 @@ class Network:
     def __init__(self, context: Context, credentials: Credentials) -> None:
         settings = context.settings
         fixed, self.discoveries = find_sources(settings)
+        self.ready_pods = find_ready_pods(settings)
         self.addresses = partial(known_peers, fixed, self.discoveries)
         self.own_addresses = {Address(settings.my_pod_ip, settings.default_peer_port)} if settings.my_pod_ip else set()
 

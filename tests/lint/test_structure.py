@@ -145,7 +145,7 @@ def test_front_ends_do_not_import_the_encoding_of_attributes() -> None:
 
 def test_only_discovery_imports_dnspython() -> None:
     importers = {name for name, imports in MODULES.items() if any(used.split(".")[0] == "dns" for used in imports)}
-    assert importers == {"gossip.sync.peers.discovery", "gossip.cli.doctor.peers"}, "the doctor names only a type"
+    assert importers == {"gossip.sync.peers.discovery"}
 
 
 def test_client_needs_nothing_but_the_standard_library() -> None:

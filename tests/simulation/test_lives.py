@@ -27,6 +27,8 @@ FOUND_BY = {
     "tombstones_last_a_tenth": (873, "resurrection"),
     "starting_peer_ends_the_copy": (1378, "empty start"),
     "strict_gives_up": (1359, "empty start"),
+    "ready_list_is_ignored": (2, "empty start"),
+    "ready_list_keeps_dead_pods": (2, "no recovery"),
     "no_rename_guard": (845, "rename"),
     "endless_rename_guard": (845, "no recovery"),
     "no_wait_for_a_successor": (1044, "lost write"),

@@ -48,6 +48,7 @@ class FakeNetwork:
     """
 
     discoveries = own_addresses = ()
+    ready_pods = None
     claim = ""
     message_budget = MESSAGE_BUDGET
     alive = True

@@ -9,9 +9,8 @@ import random
 import secrets
 import socket
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 from gossip.cli.doctor import Finding, ok, warning, wrong
 from gossip.cli.doctor.node import ExaminedNode
@@ -21,7 +20,14 @@ from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
-from gossip.sync.peers.discovery import DnsDiscovery, DnsUnavailable, HostDiscovery, split_by_kind, system_resolver
+from gossip.sync.peers.discovery import (
+    DnsDiscovery,
+    DnsUnavailable,
+    HostDiscovery,
+    NewResolver,
+    split_by_kind,
+    system_resolver,
+)
 from gossip.sync.peers.health import SILENCE_KINDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.peer_client import PeerClient, TimedReply, id_question, parse_stats
@@ -42,18 +48,15 @@ from gossip.sync.wire.messages import (
     PeerTimedOut,
     SignatureRejected,
     TlsFailed,
+    TlsNotAccepted,
     TlsRequired,
     UnexpectedAnswer,
 )
 from gossip.sync.wire.transport import Transport
 
-if TYPE_CHECKING:
-    import dns.resolver
-
 _SHOWN_ADDRESSES = 5
-_DNS_FAILED = "check that the DNS servers run, and that network policies allow port 53"
+DNS_FAILED = "check that the DNS servers run, and that network policies allow port 53"
 _DNS_LAGS = "DNS may list a new pod up to a minute late"
-_LOST_MACHINE = "a lost machine's pod counts for majorities until you run `kubectl delete pod POD --force`"
 
 _TIMEOUT_SECONDS = 2.0
 """Timeout, in seconds, for connecting to a peer and for its reply. A node uses the same timeout."""
@@ -71,7 +74,7 @@ different times on different nodes."""
 class NameLookup:
     """Resolves the host names in PEERS and SERVICE_DNS_NAME as a node would, and collects the peer addresses."""
 
-    def __init__(self, settings: Settings, resolver: "Callable[[], dns.resolver.Resolver]" = system_resolver) -> None:
+    def __init__(self, settings: Settings, resolver: NewResolver = system_resolver) -> None:
         self._settings = settings
         self._resolver = resolver
         fixed, self._named = split_by_kind(settings.peers)
@@ -105,11 +108,11 @@ class NameLookup:
         duration = _duration_since(start)
         self._found += discovery.addresses
         if discovery.failure:
-            return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {_DNS_FAILED}")
+            return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {DNS_FAILED}")
         if not discovery.addresses:
             return wrong(subject, f"has no address, {duration}: check the spelling in PEERS")
         hosts = list(dict.fromkeys(address.host for address in discovery.addresses))
-        return ok(subject, f"{_abbreviate_hosts(hosts)}, {duration}")
+        return ok(subject, f"{abbreviate_hosts(hosts)}, {duration}")
 
     def _check_service(self, name: str, node: ExaminedNode | None) -> Iterator[Finding]:
         subject = f"name {name}"
@@ -162,7 +165,7 @@ def bind_problem(host: str) -> str | None:
 def _check_records(name: str, discovery: DnsDiscovery, duration: str) -> Finding:
     subject, hosts = f"name {name}", [address.host for address in discovery.addresses]
     if discovery.failure and not hosts:
-        return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {_DNS_FAILED}")
+        return wrong(subject, f"cannot be looked up, {duration} ({discovery.failure}): {DNS_FAILED}")
     if not hosts:
         return wrong(
             subject,
@@ -171,13 +174,13 @@ def _check_records(name: str, discovery: DnsDiscovery, duration: str) -> Finding
         )
     ipv6 = sum(":" in host for host in hosts)
     records = f"{len(hosts)} by SRV" if name.startswith("_") else f"{len(hosts) - ipv6} A and {ipv6} AAAA"
-    found = f"{records} ({_abbreviate_hosts(hosts)}), {duration}"
+    found = f"{records} ({abbreviate_hosts(hosts)}), {duration}"
     if discovery.failure:
         return warning(subject, f"{found}, but some lookups failed ({discovery.failure})")
     return ok(subject, found)
 
 
-def _abbreviate_hosts(hosts: Sequence[str]) -> str:
+def abbreviate_hosts(hosts: Sequence[str]) -> str:
     more = f" and {len(hosts) - _SHOWN_ADDRESSES} more" if len(hosts) > _SHOWN_ADDRESSES else ""
     return f"{', '.join(hosts[:_SHOWN_ADDRESSES])}{more}"
 
@@ -218,23 +221,27 @@ class PeerCheck:
         return self._client.send(address, with_padding(question, padding_bytes), _TIMEOUT_SECONDS)
 
     def check_all(
-        self, addresses: Sequence[Address], local_node_id: int | None, node: ExaminedNode | None
+        self,
+        addresses: Sequence[Address],
+        local_node_id: int | None,
+        node: ExaminedNode | None,
+        ready_hosts: Collection[str] = (),
     ) -> Iterator[Finding]:
         """Checks the peers at `addresses` in parallel, and yields a line of the doctor's report for each.
 
         `local_node_id` is the ID of the node that runs on this machine, or None if there is none. `node` is
-        that node, if it has given the doctor its reports.
+        that node, if it has given the doctor its reports. `ready_hosts` are those that READY_DNS_NAME lists.
         """
         if len(addresses) > _MAX_PEERS:
             yield ok("peers", f"checking {_MAX_PEERS} of {len(addresses)}, chosen at random")
             addresses = random.sample(addresses, _MAX_PEERS)
         with ThreadPoolExecutor(_THREADS) as pool:
-            yield from pool.map(lambda address: self._check(address, local_node_id, node), addresses)
+            yield from pool.map(lambda at: self._check(at, local_node_id, node, at.host in ready_hosts), addresses)
 
-    def _check(self, address: Address, local_node_id: int | None, node: ExaminedNode | None) -> Finding:
+    def _check(self, address: Address, local_node_id: int | None, node: ExaminedNode | None, is_ready: bool) -> Finding:
         subject = f"peer {address}"
         if problem := connection_problem(address):
-            return self._judge_silence(address, problem, node)
+            return self._judge_silence(address, problem, node, is_ready)
         try:
             reply = self.contact(address)
         except OtherCluster:
@@ -252,7 +259,7 @@ class PeerCheck:
         except PeerFault as fault:
             problem = self.explain(address, fault)
             is_silent = fault.kind in SILENCE_KINDS and problem != SMALL_MESSAGES_ONLY
-            return self._judge_silence(address, problem, node) if is_silent else wrong(subject, problem)
+            return self._judge_silence(address, problem, node, is_ready) if is_silent else wrong(subject, problem)
         if reply.message.sender.node_id == local_node_id:
             return ok(subject, "the node that runs here")
         if not reply.message.sender.leaving:
@@ -261,10 +268,12 @@ class PeerCheck:
                 return wrong(subject, SMALL_MESSAGES_ONLY)
         return check_reply(subject, reply, self._settings)
 
-    def _judge_silence(self, address: Address, problem: str, node: ExaminedNode | None) -> Finding:
+    def _judge_silence(self, address: Address, problem: str, node: ExaminedNode | None, is_ready: bool) -> Finding:
         """Returns the error `problem`, unless the running node knows that no answer is due from the address."""
-        excuse = node.excuse_silence(address, is_from_service=bool(self._settings.service_dns_name)) if node else ""
-        return ok(f"peer {address}", excuse) if excuse else wrong(f"peer {address}", problem)
+        subject, is_pod = f"peer {address}", bool(self._settings.service_dns_name)
+        if node and (excuse := node.excuse_silence(address, is_from_service=is_pod)):
+            return ok(subject, excuse)
+        return wrong(subject, f"{problem}. {_what_is_at_stake(address, is_ready)}" if is_pod else problem)
 
     def _loses_large_messages(self, address: Address) -> bool:
         """Returns whether a large request to a peer times out, or a large response, for which its metrics stand in."""
@@ -287,11 +296,8 @@ class PeerCheck:
                 f"one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes "
                 f"({fault}); {MAYBE_OTHER_CLUSTER}"
             )
-        if isinstance(fault, CertificateExpired):
+        if isinstance(fault, (CertificateExpired, TlsRequired, TlsNotAccepted)):
             return str(fault)
-        if isinstance(fault, TlsRequired):
-            settings = "PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA"
-            return f"it requires TLS, which is not set up here: set {settings} on all nodes ({fault})"
         if isinstance(fault, TlsFailed):
             return (
                 "TLS failed: use certificates of the same CA on all nodes (PEER_TLS_CERT, PEER_TLS_KEY, "
@@ -306,6 +312,19 @@ class PeerCheck:
         if isinstance(fault, PeerTimedOut) and self._readiness(address) is not Readiness.UNKNOWN:
             return SMALL_MESSAGES_ONLY  # even a TLS handshake can be too large
         return f"a program listens there, but {fault}"
+
+
+def _what_is_at_stake(address: Address, is_ready: bool) -> str:
+    """Returns the consequences of a pod's silence, and what to do. `is_ready` says whether the ready list has it."""
+    if is_ready:
+        return (
+            f"Kubernetes lists this pod as ready, so don't delete it, but allow port {address.port} between the pods. "
+            "Until then, the pods miss each other's writes, and a rollout stalls"
+        )
+    return (
+        f"If the pod runs, allow port {address.port} between the pods: until then, they miss each other's writes, and "
+        "a rollout can lose the map. If its machine is off, see docs/runbook.md#a-machine-is-lost"
+    )
 
 
 def check_reply(subject: str, reply: TimedReply, settings: Settings) -> Finding:
@@ -340,10 +359,7 @@ def connection_problem(address: Address) -> str | None:
     except ConnectionRefusedError:
         return "nothing listens there: check that the node runs, and that this is its PEER_PORT"
     except TimeoutError:
-        return (
-            "nothing answers there: the machine or pod is gone, or a firewall or network policy blocks the port; "
-            f"{_LOST_MACHINE}"
-        )
+        return "nothing answers there: a firewall or network policy blocks the port, or the machine or pod is gone"
     except OSError as error:
-        return f"this address can't be reached ({error.strerror or error}); {_LOST_MACHINE}"
+        return f"this address can't be reached ({error.strerror or error})"
     return None

@@ -20,6 +20,7 @@ from gossip.cli.doctor.causes import HERE, check_cpu, check_wait_numbers, compar
 from gossip.cli.doctor.node import ExaminedNode
 from gossip.cli.doctor.peers import NameLookup, PeerCheck, bind_problem, is_own_host
 from gossip.cli.doctor.ports import PortCheck
+from gossip.cli.doctor.ready_list import ReadyListCheck
 from gossip.cli.doctor.reports import check_atomic_commands, check_faults, check_refusals
 from gossip.client import GossipcarError, RequestRefused
 from gossip.config.setting_warnings import find_setting_warnings
@@ -166,7 +167,9 @@ def _check_beside(settings: Settings) -> Iterator[Finding]:
         yield from check_waits(settings, names.addresses)
         known = ports.node.peer_addresses if ports.node and settings.service_dns_name else []
         others = [address for address in dict.fromkeys(names.addresses + known) if not _is_own(address, settings)]
-        yield from peers.check_all(others, ports.node_id, ports.node)
+        ready_list = ReadyListCheck(settings)
+        yield from ready_list.check(names.addresses + known, ports.node)
+        yield from peers.check_all(others, ports.node_id, ports.node, ready_list.hosts)
         if names.addresses and not others:
             yield ok("peers", "no other nodes found yet")
     if ports.node:

@@ -4,7 +4,7 @@ The copy ends as soon as the node is in sync with a ready peer. Either node may 
 not have found all peers, because this one has the cluster's map. `verdicts.py` says when the copy ends otherwise.
 
 An *incomplete* peer has itself started without the map. It ends the copy only once each other address has been asked,
-and, with the strict policy, none has lately given a sign of a map.
+and, with the strict policy, none has lately given a sign of a map, and each pod in the ready list answers.
 
 Invariants:
 
@@ -12,6 +12,8 @@ Invariants:
   was a sign of a map, or discovery couldn't tell whether peers exist.
 - No verdict is final: a pod that had no node or no map may have got the map from a peer that has gone since. So before
   a strict node gives up, it asks such addresses again.
+- A node's own words outrank the ready list, which lags. A listed pod is no progress, so that after a real loss, the
+  node starts as soon as DNS has dropped the dead pods.
 """
 
 import math
@@ -31,7 +33,7 @@ from gossip.sync.bootstrap.verdicts import (
     is_sign_of_map,
     is_worth_asking,
 )
-from gossip.sync.peers.discovery import AnyDiscovery, Blindness, search_seconds
+from gossip.sync.peers.discovery import AnyDiscovery, Blindness, ReadyPods, search_seconds
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
@@ -58,10 +60,16 @@ class Copy:
     """The state of one copy of the map. The caller holds the bootstrap's lock."""
 
     def __init__(
-        self, peers: Membership, discoveries: Sequence[AnyDiscovery], now: Callable[[], MonotonicSeconds], strict: bool
+        self,
+        peers: Membership,
+        discoveries: Sequence[AnyDiscovery],
+        ready_pods: ReadyPods | None,
+        now: Callable[[], MonotonicSeconds],
+        strict: bool,
     ) -> None:
         self._peers = peers
         self._discoveries = discoveries
+        self._ready_pods = ready_pods if strict else None
         self._now = now
         self._strict = strict
         self._last_progress = now()
@@ -95,13 +103,15 @@ class Copy:
         """Returns how long the node goes on copying without progress, and why."""
         if blindness := self.blindness():
             return Wait(math.inf, f"{blindness.reason} {STRICT}", DNS_LAG_SECONDS if blindness.may_be_dns_lag else 0)
+        sources = [*self._discoveries, *filter(None, [self._ready_pods])]
         situation = Situation(
             is_strict=self._strict,
             has_met_peer=self._has_met_peer,
             has_entries=self._next_progress_bytes > 0,
             is_called=self._now() < self._called_until,
-            search_seconds=search_seconds(self._discoveries, self._any_node_answers()),
+            search_seconds=search_seconds(sources, self._any_node_answers()),
             lone_search_seconds=search_seconds(self._discoveries, any_node_answers=False),
+            silent_ready_pod=next(map(self._explain_silence, self.unanswered_ready_pods()), ""),
         )
         # The addresses are read last. Otherwise, a lookup that ends in between could end the copy although it has just
         # found a peer.
@@ -111,6 +121,37 @@ class Copy:
         """Returns why discovery can't tell whether peers exist; None if it can, or the policy is not strict."""
         reasons = (source.blindness(self._any_node_answers()) for source in self._discoveries if self._strict)
         return next(filter(None, reasons), None)
+
+    def unanswered_ready_pods(self) -> list[Address]:
+        """Returns the pods in the ready list that were not asked yet, or have not answered the latest request."""
+        if not (listed := self._listed_as_ready()):
+            return []
+        answered = {address.host for address in self._peers.known() if self._has_answered(address)}
+        return sorted(at for at in listed if at.host not in answered and not self._peers.is_own(at))
+
+    def _listed_as_ready(self) -> Sequence[Address]:
+        """Returns the ready list. While its lookup fails, any peer may be ready."""
+        if not self._ready_pods:
+            return ()
+        is_failing = self._ready_pods.failure  # first, because a lookup sets it last
+        return self._ready_pods.addresses or (self._peers.known() if is_failing else ())
+
+    def _has_answered(self, address: Address) -> bool:
+        says_starting = self._finding(address).verdict is Verdict.STARTING_REFUSER
+        return says_starting or self._peers[address].state in (State.ALIVE, State.LEFT)
+
+    def _explain_silence(self, address: Address) -> str:
+        """Returns the reason for waiting. Older peers read its first 300 bytes, and look there for `this node`."""
+        if not (self._ready_pods and self._ready_pods.addresses):
+            cause = "gives no answer, and DNS does not answer for READY_DNS_NAME, so the pod may be ready"
+        elif address.host not in {peer.host for peer in self._peers.known()}:
+            cause = "READY_DNS_NAME lists, but SERVICE_DNS_NAME does not; both Services must be headless and select it"
+        else:
+            cause = (
+                f"Kubernetes lists as ready, but which gives no answer; unless its machine has just failed, allow port "
+                f"{address.port} in your network policy or mesh, or undo a change of PEER_PORT"
+            )
+        return f"this node waits for the map of the pod at {address.host}, which {cause}"
 
     @property
     def idle_seconds(self) -> float:
@@ -160,6 +201,8 @@ class Copy:
         peer, finding = self._peers[address], self._findings.get(address)
         if finding and finding.cause:
             return finding
+        if peer.state is State.DEAD and address in self._listed_as_ready():
+            return Finding(Verdict.SILENT)  # a policy may reject connections, so the address is worth asking again
         if peer.is_dead_or_left and not peer.is_leaving:
             is_unknown = peer.state is State.DEAD and finding != Finding(Verdict.NO_MAP)
             return Finding(Verdict.DEAD if is_unknown else Verdict.GONE)

@@ -22,7 +22,7 @@ from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
 from gossip.sync.bootstrap.verdicts import STALLED_SECONDS
-from gossip.sync.peers.discovery import AnyDiscovery
+from gossip.sync.peers.discovery import AnyDiscovery, ReadyPods
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
@@ -63,6 +63,7 @@ class Bootstrap:
         self,
         peers: Membership,
         discoveries: Sequence[AnyDiscovery],
+        ready_pods: ReadyPods | None,
         now: Callable[[], MonotonicSeconds],
         threads: Threads,
         on_copied: Callable[[], object],
@@ -73,6 +74,7 @@ class Bootstrap:
         """`on_copied` is called at the end of each copy, before any client reads. `strict` is BOOTSTRAP_POLICY."""
         self._peers = peers
         self._discoveries = discoveries
+        self._ready_pods = ready_pods
         self._now = now
         self._on_copied = on_copied
         self._strict = strict
@@ -149,7 +151,8 @@ class Bootstrap:
         """Returns whether a sync with `peer` may end the copy: not if it is incomplete, and a better map may exist."""
         if not peer.incomplete:
             return True
-        return self.phase is Phase.COPYING and self._copy.has_asked_all() and not (is_strict and self._copy.sees_map())
+        may_exist = is_strict and (self._copy.sees_map() or self._copy.unanswered_ready_pods())
+        return self.phase is Phase.COPYING and self._copy.has_asked_all() and not may_exist
 
     # Transitions
 
@@ -208,7 +211,8 @@ class Bootstrap:
 
     def _begin_copying(self) -> None:
         self._began = self._now()
-        self._copy, self._sources = Copy(self._peers, self._discoveries, self._now, self._strict), Sources()
+        self._copy = Copy(self._peers, self._discoveries, self._ready_pods, self._now, self._strict)
+        self._sources = Sources()
         self._logged_reason = self._gave_up_because = None
         self._logged_stall, self._stalled_after = False, STALLED_SECONDS
         self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"

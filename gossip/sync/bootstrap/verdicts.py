@@ -1,13 +1,15 @@
 """Decides when a new node may stop copying, although no ready peer has given it the map. No I/O, and no state.
 
 With BOOTSTRAP_POLICY=strict, a node starts without the map only if each listed address has itself said that it has none
-for this cluster, or gives no sign of a running node.
+for this cluster, or gives no sign of a running node. With READY_DNS_NAME, it is such a sign that Kubernetes lists the
+pod as ready.
 
 Each listed address has one `Verdict`. The first row that matches says how long the node waits without progress:
 
 | verdicts | wait |
 | --- | --- |
 | strict: any HAS_MAP, STUCK or REFUSES, or a peer that has the map keeps calling | no limit |
+| strict: a pod in the ready list gives no answer | no limit |
 | any PENDING or SILENT, and no peer has answered yet | 10 s, or `lone_search_seconds` if that is longer |
 | any PENDING | 40 s |
 | SILENT > NO_MAP + 1: the silent pods outnumber the new ones | 40 s |
@@ -103,6 +105,8 @@ class Situation(NamedTuple):
     """Whether a peer has sent entries."""
     is_called: bool
     """Whether a peer that has the map has lately sent a request. Its address may be unknown, or closed to this node."""
+    silent_ready_pod: str
+    """Names a pod in the ready list that gives no answer, and the likely causes; empty if there is none."""
     search_seconds: float
     """Seconds for which this node should give discovery time to find further peers."""
     lone_search_seconds: float
@@ -136,6 +140,9 @@ def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
         if is_copying:
             return Wait(math.inf, _COPYING)
         return Wait(math.inf, f"{blocking[0] if blocking else _CALLED} {STRICT}", stalled_after=0)
+    if situation.is_strict and situation.silent_ready_pod:
+        # The list may lag behind a pod's end, so this is no problem at first.
+        return Wait(math.inf, f"{situation.silent_ready_pod} {STRICT}", stalled_after=STALL_TIMEOUT_SECONDS)
     counts_as = _COUNTS_AS[situation.is_strict]
     wait = _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
     causes = [cause for _, cause in findings if cause]

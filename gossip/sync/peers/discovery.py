@@ -1,7 +1,7 @@
 """Discovery: finds the addresses of peers, by looking names up on a thread of its own.
 
 Users give peers by IP address, by host name (`HostDiscovery`), or by one name with many DNS records, such as that of a
-headless Service (`DnsDiscovery`).
+headless Service (`DnsDiscovery`). The same lookups give a new node the pods that are ready (`ReadyPods`).
 
 Invariants:
 
@@ -284,6 +284,10 @@ def search_seconds(discoveries: Sequence[AnyDiscovery], any_node_answers: bool) 
     return max((source.search_seconds(any_node_answers) for source in discoveries), default=0.0)
 
 
+NewResolver = Callable[[], "dns.resolver.Resolver"]
+"""Returns a resolver for one lookup. Raises DnsUnavailable."""
+
+
 class DnsUnavailable(Exception):
     """DNS lookups are impossible, because dnspython or a DNS server is missing. The exception's text says which."""
 
@@ -371,7 +375,7 @@ class DnsDiscovery(Discovery[str]):
         name: str,
         port: int,
         interval: float,
-        resolver: Callable[[], "dns.resolver.Resolver"] = system_resolver,
+        resolver: NewResolver = system_resolver,
         now: Callable[[], float] = time.monotonic,
         threads: Threads = SYSTEM_THREADS,
     ) -> None:
@@ -503,6 +507,25 @@ class DnsDiscovery(Discovery[str]):
         return included or [
             host.address for record_type in ("A", "AAAA") for host in self._resolve(record.target, record_type) or ()
         ]
+
+
+class ReadyPods(DnsDiscovery):
+    """The *ready list*: the pods that Kubernetes calls ready, from a Service without `publishNotReadyAddresses`.
+
+    It introduces no peers. It tells a new node that a silent pod still runs (`gossip.sync.bootstrap.copying`).
+    """
+
+    SETTING = "READY_DNS_NAME"
+
+    def search_seconds(self, any_node_answers: bool) -> float:
+        return EMPTY_SECONDS if self.failure else 0.0  # an empty list is usual: no pod is ready at a first install
+
+
+def find_ready_pods(settings: Settings) -> ReadyPods | None:
+    """Returns the ready list; None if the node has no use for one. Raises DnsUnavailable."""
+    if not (settings.ready_dns_name and settings.is_strict):
+        return None
+    return ReadyPods(settings.ready_dns_name, settings.default_peer_port, MIN_REFRESH_SECONDS)
 
 
 def _truncated_answer(error: Exception, name: "dns.name.Name", record_type: str) -> "dns.resolver.Answer | None":

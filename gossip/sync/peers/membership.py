@@ -204,6 +204,10 @@ class Membership:
         """Returns whether discovery lists an address of this node itself."""
         return self._current_view().includes_self
 
+    def is_own(self, address: Address) -> bool:
+        """Returns whether an address leads to this node itself."""
+        return self._now() < self._own_until.get(address, -math.inf)
+
     def pick(self) -> Address | None:
         """Returns a random peer for a gossip round, preferring peers without recent failures; None if there is no
         peer."""

@@ -9,6 +9,7 @@ import dns.resolver
 import pytest
 
 from gossip.cli.doctor.peers import NameLookup
+from gossip.cli.doctor.ready_list import ReadyListCheck
 from gossip.config import settings
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
 
@@ -108,3 +109,31 @@ def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:
         "this node: the Service needs `clusterIP: None`, `publishNotReadyAddresses: true`, and a selector that matches "
         "this pod"
     )
+
+
+def check_ready_list(resolver, is_new=False, **stats):
+    environ = {"READY_DNS_NAME": "ready.test", "BOOTSTRAP_POLICY": "strict", "MY_POD_IP": "127.0.0.2"}
+    check = ReadyListCheck(settings.load_settings({}, environ), lambda: resolver)
+    (finding,) = check.check([], SimpleNamespace(is_new=is_new, stats=stats))
+    return f"{finding.level}: {finding.text}"
+
+
+def test_missing_ready_service_is_a_warning_once_dns_has_had_its_minute(server: Dnsmasq) -> None:
+    server.run()
+    assert check_ready_list(server.resolver, is_new=True).startswith("ok: lists no pod of this map yet")
+    assert check_ready_list(server.resolver) == (
+        "warning: lists no pod of this map, so a rollout can lose the map if the peer port is closed: unless your "
+        "application is not ready in any pod, it must be a headless Service with the selector of SERVICE_DNS_NAME, but "
+        "without `publishNotReadyAddresses`"
+    )
+
+
+def test_ready_service_that_lists_an_unready_pod_is_a_warning(server: Dnsmasq) -> None:
+    server.run(hosts=["127.0.0.2 ready.test"])
+    assert check_ready_list(server.resolver) == "ok: lists these pods as ready: 127.0.0.2"
+    assert check_ready_list(server.resolver, stalled="yes").startswith("warning: lists this pod, although it is not")
+
+
+def test_failing_lookup_of_the_ready_list_comes_with_advice(short_lookups: float) -> None:
+    with ErrorServer(dns.rcode.SERVFAIL) as bad:
+        assert re.fullmatch(f"wrong: cannot be looked up .*: {PORT_53}", check_ready_list(resolver_at(bad.port)))

@@ -1,4 +1,4 @@
-"""A model of Kubernetes: a Deployment with its ReplicaSets, Jobs, the kubelet, a headless Service and a DNS cache."""
+"""A model of Kubernetes: a Deployment with its ReplicaSets, Jobs, the kubelet, two Services and a DNS cache."""
 
 import math
 from collections import Counter
@@ -11,6 +11,8 @@ from tests.simulation.lives.network import Machine
 from tests.simulation.lives.sidecar import Sidecar
 
 GRACE_PERIOD_SECONDS = 30
+UNREADY_AFTER_SECONDS = 60
+"""How long Kubernetes keeps the pods of a silent machine in the ready list."""
 _SUFFIXES = "bcdfghjklmnpqrstvwxz"
 """The letters of a pod's random suffix."""
 
@@ -31,6 +33,10 @@ class Pod:
     restarts: int = 0
     is_ready: bool = False
     """Whether the sidecar has passed its startup probe, so that the application runs."""
+    listed_since: float = math.inf
+    """Since when the Service of the ready pods has listed it; infinite while it doesn't."""
+    reported_at: float = 0
+    """When its kubelet last reached the control plane."""
     is_job: bool = False
     deleted_at: float = math.inf
     closed_until: float = -math.inf
@@ -39,6 +45,21 @@ class Pod:
     @property
     def is_terminating(self):
         return self.deleted_at < math.inf
+
+
+class CachedService:
+    """The DNS name of a headless Service, behind a cache."""
+
+    def __init__(self, timeline, cache_seconds, find_pods):
+        self._timeline, self._cache_seconds, self._find_pods = timeline, cache_seconds, find_pods
+        self._answer, self._expiry = [], -math.inf
+
+    def look_up(self):
+        """Returns the pods, and their TTL."""
+        now = self._timeline.now
+        if now >= self._expiry:
+            self._answer, self._expiry = [*self._find_pods()], now + self._cache_seconds
+        return self._answer, math.ceil(self._expiry - now)
 
 
 class Deployment:
@@ -55,7 +76,10 @@ class Deployment:
         self._note, self._on_start, self._on_exit = note, on_start, on_exit
         self._replica_sets = Counter()
         self._numbers = count(1)
-        self._dns_seconds, self._dns_answer, self._dns_expiry = dns_seconds, [], -math.inf
+        self._peers_service = CachedService(timeline, dns_seconds, lambda: self.pods)
+        self._ready_service = CachedService(timeline, dns_seconds, self._listed_as_ready)
+        self.has_closed_port = False
+        """Whether a policy drops the connections to all pods, also to future ones."""
         self._reconcile()
 
     @property
@@ -91,15 +115,33 @@ class Deployment:
     def run_job(self, seconds, is_closed):
         """Runs a pod that shares the map. If it `is_closed`, an ingress policy has forgotten it."""
         if pod := self._create(self.template):
-            pod.is_job, pod.closed_until = True, math.inf if is_closed else -math.inf
+            pod.is_job, pod.closed_until = True, math.inf if is_closed else pod.closed_until
             self._note(pod.name, "belongs to a Job" + (", and accepts no connections" if is_closed else ""))
             self._timeline.call_later(seconds, partial(self.delete, pod))
+
+    def close_peer_port(self):
+        self.has_closed_port = True
+        for pod in self.pods:
+            pod.closed_until = math.inf
+
+    def _listed_as_ready(self):
+        return [pod for pod in self.pods if pod.listed_since < math.inf]
+
+    def _report_status(self, pod):
+        """Updates the ready list. A machine that is paused, or cut off from DNS, can't report its pods' status."""
+        now, is_listed = self._timeline.now, pod.is_ready
+        if pod.machine.is_paused or not pod.machine.reaches_dns:
+            is_listed = pod.listed_since < math.inf and now < pod.reported_at + UNREADY_AFTER_SECONDS
+        else:
+            pod.reported_at = now
+        pod.listed_since = min(pod.listed_since, now) if is_listed and not pod.is_terminating else math.inf
 
     def _reconcile(self):
         self._timeline.call_later(1, self._reconcile)
         for pod in self.pods:
             if pod.sidecar and not (pod.is_ready or pod.machine.is_paused or pod.is_terminating):
                 pod.is_ready = pod.sidecar.readyz().status == 200
+            self._report_status(pod)
         self._roll()
         for template, replicas in self._replica_sets.items():
             pods = [pod for pod in self.active_pods if pod.template == template]
@@ -129,6 +171,8 @@ class Deployment:
         free = [host for host in (f"10.0.0.{each}" for each in range(1, 60)) if host not in self._network.pods]
         host = free[0] if self._rng.random() < 0.3 else self._rng.choice(free)  # the first was most likely in use
         pod = Pod(f"pod {number}", template, self._rng.choice(machines), host)
+        if self.has_closed_port:
+            pod.closed_until = math.inf
         self.pods.append(pod)
         self._network.pods[host] = pod
         self._note(pod.name, f"is created on machine {pod.machine.name} at {host}, from revision {template.revision}")
@@ -147,7 +191,9 @@ class Deployment:
             my_pod_ip=pod.host,
         )
         name = f"{pod.name}.{pod.restarts}" if pod.restarts else pod.name
-        dns = self._look_up if pod.template else lambda: ([pod], 30)
+        dns = {"peers": self._peers_service.look_up, "ready": self._ready_service.look_up}
+        if not pod.template:
+            dns = {"peers": lambda: ([pod], 30), "ready": lambda: ([], 30)}
         pod.restarts += 1
         pod.sidecar = Sidecar(pod, name, settings, self._timeline, self._network, dns, self._rng)
         if pod.template:
@@ -190,13 +236,6 @@ class Deployment:
     def _on_machine(self, pod, seconds, act):
         """Has the pod's kubelet call `act`, once its machine runs."""
         self._timeline.call_later(seconds, lambda: self._on_machine(pod, 1, act) if pod.machine.is_paused else act())
-
-    def _look_up(self):
-        """Returns the Service's pods from the DNS cache, and their TTL."""
-        now = self._timeline.now
-        if now >= self._dns_expiry:
-            self._dns_answer, self._dns_expiry = [*self.pods], now + self._dns_seconds
-        return self._dns_answer, math.ceil(self._dns_expiry - now)
 
     def close(self):
         for pod in self._network.pods.values():

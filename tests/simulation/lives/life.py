@@ -12,7 +12,7 @@ from gossip.observability.logs import Logfmt, faults_log
 from tests.simulation.lives.application import Application
 from tests.simulation.lives.checks import Checks, Violation
 from tests.simulation.lives.excuses import Excuse
-from tests.simulation.lives.kubernetes import Deployment, Template
+from tests.simulation.lives.kubernetes import UNREADY_AFTER_SECONDS, Deployment, Template
 from tests.simulation.lives.network import SMALL_BYTES, Network
 from tests.simulation.lives.survival import Survival
 from tests.simulation.lives.virtual_time import Timeline
@@ -47,14 +47,18 @@ class Life(logging.Handler):
         """Whether faults outlast tombstones among several pods. By chance alone, few lives would have that."""
         if self._has_long_faults:
             choices["TOMBSTONE_TTL"] = rng.choice(["10", "600"])
+        if seed % 3 == 2:
+            choices |= {"BOOTSTRAP_POLICY": "strict", "READY_DNS_NAME": "ready"}
         self._settings = settings = settings_with(
             **choices, cluster_name="shop", service_dns_name="peers", peer_secret_file="secret"
         )
         self._timeline = timeline = Timeline()
         self._network = network = Network(timeline)
-        self._checks = checks = Checks(timeline, network, settings, self._excuse, self._maybe_kill)
-        self._survival = survival = Survival(timeline, self._excuse)
         session_seconds = settings.tombstone_ttl * rng.choice([0.7, 1, 5])
+        replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
+        self._dns_seconds = dns_seconds
+        self._checks = checks = Checks(timeline, network, settings, dns_seconds, self._excuse, self._maybe_kill)
+        self._survival = survival = Survival(timeline, self._excuse)
         self._application = Application(
             rng, checks, survival, network.machines, self._note, session_seconds, has_sticky_users=self._has_long_faults
         )
@@ -63,7 +67,6 @@ class Life(logging.Handler):
         self._is_recovering = False
         self._logged_faults = set()
         """The history has each fault of a sidecar once between two events."""
-        replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
         if self._has_long_faults:
             replicas = rng.choice([2, replicas + 2])
         described = " ".join(f"{name}={value}" for name, value in choices.items())
@@ -111,6 +114,8 @@ class Life(logging.Handler):
             self._delete_many_keys: 1,
             self._be_quiet: 6,
         }
+        if self._settings.ready_dns_name:
+            weights |= {self._close_peer_port: 3, self._cut_all_power: 1}
         self._timeline.run(self._rng.choice([2, 12]))
         for event in self._rng.choices([*weights], [*weights.values()], k=EVENTS):
             self._logged_faults.clear()
@@ -237,6 +242,31 @@ class Life(logging.Handler):
         machine = self._some_machine("accepts no connections from the others")
         machine.accepts_connections, machine.silent_until = False, math.inf
 
+    def _close_peer_port(self):
+        self._note("operator", "applies a policy that drops the connections to the peer port")
+        self._deployment.close_peer_port()
+        self._rng.choice([self._roll_out, self._scale, self._drain])()
+        self._timeline.run(self._rng.choice([20, 60]))
+
+    def _cut_all_power(self):
+        """One machine returns. A pod there must start within a minute after DNS has dropped the other pods."""
+        self._heal()
+        self._note("all machines", "lose power")
+        for pod in self._deployment.pods:
+            self._deployment.crash(pod)
+        returning, *others = self._rng.sample(self._network.machines, 3)
+        for machine in others:
+            machine.faulty_until = math.inf
+            self._freeze(machine)
+        self._note(f"machine {returning.name}", "returns")
+        deadline = self._timeline.now + UNREADY_AFTER_SECONDS + self._dns_seconds + 60
+        while pods := [pod for pod in self._deployment.active_pods if pod.machine is returning]:
+            if any(pod.is_ready for pod in pods):
+                return
+            if self._timeline.now > deadline:
+                raise Violation("no recovery", f"no pod starts on machine {returning.name}")
+            self._timeline.run(1)
+
     def _set_clock(self):
         lead = self._rng.choice([-7200, 7200, 2 * 86400, 2 * 86400])
         machine = self._some_machine(f"has its clock moved by {lead} s")
@@ -290,6 +320,7 @@ class Life(logging.Handler):
             machine.max_bytes = machine.bytes_per_second = math.inf
             self._thaw(machine)
             machine.faulty_until = self._timeline.now
+        self._deployment.has_closed_port = False
         for pod in self._deployment.pods:
             pod.closed_until = min(pod.closed_until, self._timeline.now)
 

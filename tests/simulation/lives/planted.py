@@ -11,6 +11,7 @@ from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.doubt import Doubt
 from gossip.sync.handover import Handover
 from gossip.sync.histories import HistoryRules
+from gossip.sync.peers.discovery import ReadyPods
 from gossip.sync.round.incoming import IncomingComparisons
 from gossip.sync.round.initiator import Initiator
 from gossip.sync.round.protocol import PeerProtocol
@@ -81,9 +82,17 @@ def starting_peer_ends_the_copy(patch, add=Sources.add):
 
 @fault
 def strict_gives_up(patch, create=Copy.__init__):
-    patch(
-        Copy, "__init__", lambda copy, peers, discoveries, now, _: create(copy, peers, discoveries, now, strict=False)
-    )
+    patch(Copy, "__init__", lambda *arguments: create(*arguments[:-1], strict=False))
+
+
+@fault
+def ready_list_is_ignored(patch):
+    patch(Copy, "unanswered_ready_pods", lambda _: [])
+
+
+@fault
+def ready_list_keeps_dead_pods(patch, look_up=ReadyPods._look_up):
+    patch(ReadyPods, "_look_up", lambda pods, record_type: look_up(pods, record_type) or pods.addresses)
 
 
 @fault

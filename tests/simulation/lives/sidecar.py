@@ -14,7 +14,7 @@ from gossip.node import Node
 from gossip.parsing.address import Address
 from gossip.security.credentials import Credentials
 from gossip.sync.peers import readiness
-from gossip.sync.peers.discovery import LOOKUP_SECONDS, DnsDiscovery, known_peers
+from gossip.sync.peers.discovery import LOOKUP_SECONDS, DnsDiscovery, ReadyPods, known_peers
 from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.pusher import push_timeout
 from gossip.sync.push.replicator import announce_leave
@@ -46,16 +46,15 @@ class Sidecar(Process):
         """The sidecar whose message arrived last."""
         self.peer_answered = 0.0
         """When the answer that arrived last was sent, on the wall clock."""
-        self.listed_pods = []
-        """The pods in its latest answer from DNS."""
         self._network = network
         clock = HybridClock(self._wall_micros, lambda: round(timeline.age * MICROS))
         rng = random.Random(rng.getrandbits(64))
         context = fake_context(rng.getrandbits(64), clock, timeline.monotonic, rng, settings, threads=self)
-        discoveries = [_Discovery(self, dns)]
+        self._discoveries = discoveries = [_SimulatedDns(self, dns["peers"])]
         outside = FakeNetwork(
             partial(known_peers, (), discoveries),
             discoveries=discoveries,
+            ready_pods=_ReadyPods(self, dns["ready"]) if settings.ready_dns_name else None,
             own_addresses={Address(settings.my_pod_ip, settings.default_peer_port)},
             message_budget=MESSAGE_BUDGET,
             deliver=self.post,
@@ -70,6 +69,11 @@ class Sidecar(Process):
 
     def __str__(self):
         return self.name
+
+    @property
+    def listed_pods(self):
+        """The pods in its latest answer for SERVICE_DNS_NAME."""
+        return self._discoveries[0].pods
 
     def _wall_micros(self):
         return self.timeline.wall_micros() + round(self.pod.machine.clock_lead * MICROS)
@@ -138,20 +142,24 @@ class _Records(list):
         self.rrset = SimpleNamespace(ttl=ttl)
 
 
-class _Discovery(DnsDiscovery):
+class _SimulatedDns(DnsDiscovery):
     def __init__(self, sidecar, dns):
         settings, now = sidecar.settings, sidecar.timeline.monotonic
         super().__init__("peers", settings.default_peer_port, settings.gossip_interval, lambda: None, now, sidecar)
         self._sidecar = sidecar
         self._dns = dns
+        self.pods = []
 
     def _resolve(self, name, record_type):
         if not self._sidecar.pod.machine.reaches_dns:
             self._sidecar.sleep(LOOKUP_SECONDS)
             raise TimeoutError("DNS does not answer")
-        pods, ttl = self._dns()
-        self._sidecar.listed_pods = pods
-        return _Records(pods, ttl) if pods and record_type == "A" else None
+        self.pods, ttl = self._dns()
+        return _Records(self.pods, ttl) if self.pods and record_type == "A" else None
+
+
+class _ReadyPods(_SimulatedDns, ReadyPods):
+    pass
 
 
 class _Replicator:

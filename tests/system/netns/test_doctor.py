@@ -16,12 +16,15 @@ def test_doctor_tells_a_firewall_from_a_node_that_is_down(network: Network) -> N
     report = doctor(network, 0)
     assert (report.status, report.lines[-1]) == (1, "2 things are wrong; 1 warning; no node runs here")
     assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::"]
+    at_stake = (
+        "If the pod runs, allow port 46747 between the pods: until then, they miss each other's writes, and a rollout "
+        "can lose the map. If its machine is off, see docs/runbook.md#a-machine-is-lost"
+    )
     assert report.about(f"peer {network.address(1)}:46747") == [
-        f"wrong peer {network.address(1)}:46747: nothing answers there: the machine or pod is gone, or a firewall or "
-        "network policy blocks the port; a lost machine's pod counts for majorities until you run "
-        "`kubectl delete pod POD --force`"
+        f"wrong peer {network.address(1)}:46747: nothing answers there: a firewall or network policy blocks the port, "
+        f"or the machine or pod is gone. {at_stake}"
     ]
     assert report.about(f"peer {network.address(2)}:46747") == [
         f"wrong peer {network.address(2)}:46747: nothing listens there: check that the node runs, and that this is "
-        "its PEER_PORT"
+        f"its PEER_PORT. {at_stake}"
     ]

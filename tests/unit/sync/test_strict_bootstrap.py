@@ -1,19 +1,13 @@
 """BOOTSTRAP_POLICY=strict waits while the map probably exists, and only then."""
 
-import random
-
 import pytest
 
-from gossip.parsing.address import Address
 from gossip.store.merge import MergeResult
-from gossip.sync.peers.discovery import DnsDiscovery
-from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.wire.codec import MalformedMessage
 from gossip.sync.wire.messages import (
     Denied,
     NobodyListens,
-    NodeMeta,
     NotAdmitted,
     OtherCluster,
     PeerBusy,
@@ -26,41 +20,10 @@ from gossip.sync.wire.messages import (
     TlsRequired,
     UnexpectedAnswer,
 )
-from tests.support.fakes import FakeMonotonicClock, make_bootstrap
+from tests.unit.sync.new_node import IN_SYNC, OWN, A, B, Case
 
-OWN, A, B = (Address(f"10.0.0.{number}", 46747) for number in (1, 2, 3))
-IN_SYNC = SyncResult(NodeMeta("test", 2, 0, 0, 0, 1, leaving=False), in_sync=True)
 DENIED = Denied(A, "403: RBAC: access denied")
 REFUSALS = [DENIED, *(kind("no") for kind in (NotAdmitted, PeerBusy, SignatureRejected, TlsRequired, MalformedMessage))]
-
-
-class Case:
-    """A strict bootstrap whose DNS has not answered yet."""
-
-    def __init__(self, strict: bool = True) -> None:
-        self.clock = FakeMonotonicClock()
-        self.dns = DnsDiscovery("peers", 46747, 1.0, resolver=lambda: None)
-        self.peers = Membership(lambda: self.dns.addresses, {OWN}, random.Random(1), self.clock)
-        self.bootstrap = make_bootstrap(self.peers, [self.dns], self.clock, strict=strict)
-
-    def dns_lists(self, *addresses: Address) -> None:
-        self.dns._look_up = lambda record_type: addresses
-        self.dns.refresh()
-
-    def fail(self, address: Address, fault: type[PeerFault] | PeerFault, says: Readiness = Readiness.UNKNOWN) -> None:
-        """Fails a sync, after which the address's readiness endpoint `says` something."""
-        fault = fault if isinstance(fault, PeerFault) else fault("failed")
-        self.peers.failed(address, fault.state, fault.refusal)
-        self.bootstrap.on_failure(address, fault, says)
-
-    def reason_after(self, seconds: float) -> str | None:
-        """Lets time pass. A dead address that the node asks again refuses again."""
-        self.clock.now += seconds
-        self.bootstrap.advance()
-        while (address := self.bootstrap.next_peer()) and self.peers[address].state is PeerDead.state:
-            self.fail(address, PeerDead)
-            self.bootstrap.advance()
-        return self.bootstrap.not_ready_reason
 
 
 def test_single_replica_waits_until_dns_lists_it() -> None:

@@ -7,7 +7,13 @@ import pytest
 from gossip.sync.bootstrap.verdicts import Finding, Situation, Verdict, decide
 
 ALONE = Situation(
-    is_strict=True, has_met_peer=False, has_entries=False, is_called=False, search_seconds=3, lone_search_seconds=33
+    is_strict=True,
+    has_met_peer=False,
+    has_entries=False,
+    is_called=False,
+    silent_ready_pod="",
+    search_seconds=3,
+    lone_search_seconds=33,
 )
 MET = ALONE._replace(has_met_peer=True)
 LENIENT = MET._replace(is_strict=False)
@@ -20,6 +26,7 @@ LENIENT = MET._replace(is_strict=False)
         ("STUCK", MET, math.inf),
         ("HAS_MAP", MET, math.inf),
         ("DEAD", ALONE._replace(is_called=True), math.inf),
+        ("SILENT NO_MAP", MET._replace(silent_ready_pod="it is silent"), math.inf),
         ("PENDING", ALONE, 33),
         ("SILENT", ALONE._replace(lone_search_seconds=0), 10),
         ("PENDING NO_MAP", MET, 40),
