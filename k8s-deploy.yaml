@@ -12,6 +12,18 @@ spec:
   selector: {app.kubernetes.io/name: gossipcar-example}
   ports: [{name: peers, port: 46747}] # no named `targetPort`: before Kubernetes 1.32, DNS may then leave out the pods
 ---
+# Lists only the ready pods. A new node waits for their map, so a closed peer port stalls a rollout, and loses nothing.
+apiVersion: v1
+kind: Service
+metadata:
+  name: gossipcar-example-ready
+  labels: {app.kubernetes.io/name: gossipcar-example}
+spec:
+  clusterIP: None
+  # Only pods with the sidecar, or its first rollout would wait for the old pods for ever.
+  selector: {app.kubernetes.io/name: gossipcar-example, gossipcar: sidecar}
+  ports: [{name: peers, port: 46747}]
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -62,7 +74,8 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError # `kubectl describe` shows why the node has exited
           env:
             - {name: MY_POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: SERVICE_DNS_NAME, value: gossipcar-example.$(MY_POD_NAMESPACE).svc} # the Service above
+            - {name: SERVICE_DNS_NAME, value: gossipcar-example.$(MY_POD_NAMESPACE).svc} # the first Service
+            - {name: READY_DNS_NAME, value: gossipcar-example-ready.$(MY_POD_NAMESPACE).svc} # the second one
             - {name: CLUSTER_NAME, value: $(MY_POD_NAMESPACE)/gossipcar-example} # each namespace has its own map
             - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}} # so that the node knows itself in DNS
             # Admits only the Service's pods; a secret is safer (docs/operate/security.md).

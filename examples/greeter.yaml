@@ -1,4 +1,4 @@
-# The example in three pods. The sidecar and its two objects are those of docs/install/kubernetes.md, with a small map.
+# The example in three pods. The sidecar and its three objects are those of docs/install/kubernetes.md, with a small map.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: greeter}
@@ -22,7 +22,7 @@ spec:
           imagePullPolicy: IfNotPresent
           env: [{name: HOST, value: 0.0.0.0}] # it finds the sidecar at http://localhost:80
           ports: [{name: http, containerPort: 8000}]
-          readinessProbe: {tcpSocket: {port: http}, periodSeconds: 2}
+          readinessProbe: {httpGet: {path: /online, port: http}, periodSeconds: 2}
           lifecycle:
             preStop: {exec: {command: [sleep, "5"]}} # the Service still sends requests to a stopping pod for a moment
       initContainers:
@@ -41,6 +41,7 @@ spec:
             - {name: SERVICE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['gossipcar']"}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: SERVICE_DNS_NAME, value: $(SERVICE).$(NAMESPACE).svc}
+            - {name: READY_DNS_NAME, value: $(SERVICE)-ready.$(NAMESPACE).svc}
             - {name: CLUSTER_NAME, value: $(NAMESPACE)/$(SERVICE)}
           volumeMounts: [{name: gossipcar-peers, mountPath: /etc/gossipcar, readOnly: true}]
           ports: [{name: peers, containerPort: 46747}]
@@ -61,6 +62,14 @@ metadata: {name: greeter-peers} # the same as the label
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
+  selector: {gossipcar: greeter-peers}
+  ports: [{name: peers, port: 46747}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: greeter-peers-ready} # lists only the ready pods
+spec:
+  clusterIP: None
   selector: {gossipcar: greeter-peers}
   ports: [{name: peers, port: 46747}]
 ---

@@ -68,8 +68,8 @@ groups:
           description: Writes to this node don't reach other nodes, and are lost if it stops.
           runbook_url: docs/runbook.md#gossipcarnopeers
       - alert: GossipcarPeerPortClosed
-        # A network policy leaves open connections alone, so replication may work until the next rollout. But each
-        # node keeps opening new ones for gossip. If the policy shuts Prometheus out, too, only `up` shows it.
+        # Each round of gossip opens a connection, so a network policy shows at once. If it shuts Prometheus out, too,
+        # only `up` shows it.
         # A mesh's proxy in the pod accepts each connection, so there the request times out: `exchange failed`.
         # Requests to throttled pods time out in a healthy rollout, too, so timeouts count only while no sync succeeds.
         expr: |

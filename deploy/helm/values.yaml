@@ -9,12 +9,16 @@ image: gossipcar:latest
 # "{{ .Release.Name }}-{{ .Chart.Name }}-peers".
 serviceName: ""
 
+# Whether `gossipcar.service` also renders `<serviceName>-ready`, which lists only the ready pods. New nodes wait for
+# these (READY_DNS_NAME), so a closed peer port stalls a rollout instead of losing the map. Set it to true.
+readyService: false
+
 # An existing Secret whose key `secret` holds the peer secret. Empty means no secret: nodes then admit the pods that the
 # Service lists (docs/operate/security.md).
 secretName: gossipcar-peers
 
 # An existing Secret with `tls.crt`, `tls.key` and `ca.crt`, for mutual TLS between the pods. Empty means no TLS.
-# Setting or emptying it loses the map, unless you follow docs/operate/security.md#tls-between-pods.
+# For running pods, set or empty it in the steps of docs/operate/security.md#move-to-tls.
 tlsSecretName: ""
 
 # Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
@@ -35,7 +39,7 @@ seedPrune: null
 # `shareProcessNamespace` or `hostPID`, the hook never waits, so the map is lost if the only pod stops during the hook.
 seedHookPodSpec: {}
 
-# Whether this release has the objects that are named after the map: the Service, the budget, the seed's ConfigMap and
+# Whether this release has the objects that are named after the map: the Services, the budget, the seed's ConfigMap and
 # hook, the PodMonitor and the alerts. If releases share a map, set this to true in only one.
 sharedObjects: true
 

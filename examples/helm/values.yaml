@@ -9,6 +9,7 @@ env: # put numbers in quotes
 gossipcar: # deploy/helm/values.yaml lists all values
   image: registry.example.com/gossipcar:0.14.0
   serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
+  readyService: true # if new pods can't reach the old ones, a rollout stalls instead of losing the map
   secretName: gossipcar-peers # create this Secret once, and keep it
   mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes
   # cachePrefixes: ["db1:", "cache/"] # set it if a cache shares the map with sessions; keep the quotes

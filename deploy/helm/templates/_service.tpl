@@ -3,12 +3,31 @@
 {{ tpl (.Values.gossipcar.serviceName | default "{{ .Release.Name }}-peers") . | replace "." "-" }}
 {{- end }}
 
-{{/* The pod label by which the Service selects the nodes of this release. */}}
-{{- define "gossipcar.podLabels" -}}
-gossipcar: {{ include "gossipcar.serviceName" . }}
+{{/* The name of the Service that lists only the ready pods. Empty unless the value `readyService` is on. */}}
+{{- define "gossipcar.readyServiceName" -}}
+{{- $value := .Values.gossipcar.readyService | default false | toString | lower -}}
+{{- if has $value (list "true" "on" "yes" "enabled" "1") -}}
+  {{- $name := include "gossipcar.serviceName" . -}}
+  {{- /* A name has at most 63 characters. The hash keeps two long names apart. */ -}}
+  {{- if gt (len $name) 57 }}{{ $name = printf "%s-%s" (trunc 48 $name) (sha256sum $name | trunc 8) }}{{ end -}}
+  {{- $name }}-ready
+{{- else if not (has $value (list "false" "off" "no" "disabled" "0")) -}}
+  {{- fail (printf "gossipcar.readyService=%v is not allowed: give true or false" .Values.gossipcar.readyService) -}}
+{{- end -}}
 {{- end }}
 
-{{/* The headless Service through which the nodes find each other. */}}
+{{/* The pod label by which the Services select the nodes of this release. */}}
+{{- define "gossipcar.podLabels" -}}
+{{- $name := include "gossipcar.serviceName" . -}}
+{{- /* The name is not shortened, because it names the map. */ -}}
+{{- if gt (len $name) 63 -}}
+  {{- $problem := printf "the Service's name %s has %d characters, but Kubernetes allows 63" $name (len $name) -}}
+  {{- fail (printf "%s: set a shorter gossipcar.serviceName, or shorten the release's name" $problem) -}}
+{{- end -}}
+gossipcar: {{ $name }}
+{{- end }}
+
+{{/* The headless Service through which the nodes find each other, and with `readyService` that of the ready pods. */}}
 {{- define "gossipcar.service" -}}
 {{- if include "gossipcar.hasSharedObjects" . -}}
 apiVersion: v1
@@ -18,13 +37,28 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector:
-    {{- include "gossipcar.podLabels" . | nindent 4 }}
-  ports:
-    - name: peers
-      port: {{ include "gossipcar.peerPort" . }}
-      protocol: TCP
+  {{- include "gossipcar.serviceTargets" . | nindent 2 }}
+{{- with include "gossipcar.readyServiceName" . }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ . }}
+spec:
+  clusterIP: None
+  {{- include "gossipcar.serviceTargets" $ | nindent 2 }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The selector and the port, which both Services share. */}}
+{{- define "gossipcar.serviceTargets" -}}
+selector:
+  {{- include "gossipcar.podLabels" . | nindent 2 }}
+ports:
+  - name: peers
+    port: {{ include "gossipcar.peerPort" . }}
+    protocol: TCP
 {{- end }}
 
 {{/* Lets a drain evict one pod of the map at a time. Leave it out if another budget selects the pods. */}}

@@ -21,6 +21,10 @@
   "SERVICE_DNS_NAME" "$(MY_SERVICE_NAME).$(MY_POD_NAMESPACE).svc"
   "CLUSTER_NAME" "$(MY_POD_NAMESPACE)/$(MY_SERVICE_NAME)"
 -}}
+{{- /* A hook's node is not strict, and so has no use for the ready pods. */ -}}
+{{- with and (not .isHook) (include "gossipcar.readyServiceName" .root) -}}
+  {{- $_ := set $env "READY_DNS_NAME" (print . ".$(MY_POD_NAMESPACE).svc") -}}
+{{- end -}}
 {{- if $values.secretName }}{{ $_ := set $env "PEER_SECRET_FILE" "/etc/gossipcar/secret" }}{{ end -}}
 {{- if $values.tlsSecretName -}}
   {{- $_ := set $env "PEER_TLS_CERT" "/run/gossipcar-tls/tls.crt" -}}

@@ -2,6 +2,8 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "app.name" . }}
+  labels:
+    {{- include "app.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
   selector:
@@ -11,6 +13,7 @@ spec:
     metadata:
       labels:
         app: {{ include "app.name" . }}
+        {{- include "app.labels" . | nindent 8 }}
         {{- include "gossipcar.podLabels" . | nindent 8 }}
       annotations:
         {{- include "gossipcar.podAnnotations" . | nindent 8 }}
@@ -37,7 +40,8 @@ spec:
             - {name: {{ $name }}, value: {{ quote $value }}}
             {{- end }}
           ports: [{name: http, containerPort: 8000}]
-          readinessProbe: {tcpSocket: {port: http}, periodSeconds: 2}
+          # Name a path that your workers answer. A TCP probe passes even if they have all died.
+          readinessProbe: {httpGet: {path: /online, port: http}, periodSeconds: 2}
           # The Service still sends requests to a stopping pod for a moment. If your image has no `sleep`, write
           # `preStop: {sleep: {seconds: 5}}`, which needs Kubernetes 1.30.
           lifecycle:

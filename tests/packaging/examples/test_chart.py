@@ -1,13 +1,23 @@
 """The chart in `examples/helm`, as docs/install/helm.md installs and copies it."""
 
 import shutil
+import subprocess
 
 import pytest
 
 from gossip import __version__
-from tests.packaging.manifests.documented import EXAMPLE_CHART, HELM, HELM_HOOK, HELM_PROOF, HELM_SETUP
+from tests.packaging.manifests.documented import (
+    EXAMPLE_CHART,
+    HELM,
+    HELM_HOOK,
+    HELM_LIBRARY_UPDATE,
+    HELM_PROOF,
+    HELM_SETUP,
+    edit,
+)
 from tests.packaging.manifests.manifest import helm, only, parse, schema_errors
 from tests.support.commands import run
+from tests.support.releases import write_release
 
 
 @pytest.fixture(scope="module")
@@ -52,3 +62,33 @@ def test_values_reach_the_application(copy):
 def test_flags_are_a_valid_seed_file_with_the_manuals_hook():
     assert run(["import", "--check", f"{EXAMPLE_CHART}/flags.json"], {})[0] == 0
     assert HELM_HOOK.splitlines()[1:] == (EXAMPLE_CHART / "templates" / "flags.yaml").read_text().splitlines()
+
+
+def test_chart_has_the_usual_labels_and_probes_over_http_and_names_its_kubernetes(copy):
+    deployment = only("Deployment", parse(helm("template", "live", copy, "--kube-version=1.29.1-gke.100")))
+    assert deployment["metadata"]["labels"] == {
+        "app.kubernetes.io/name": "greeter",
+        "app.kubernetes.io/instance": "live",
+        "app.kubernetes.io/managed-by": "Helm",
+        "helm.sh/chart": "greeter-1.0.0",
+    }
+    assert deployment["spec"]["selector"] == {"matchLabels": {"app": "live-greeter"}}
+    assert pod_of("Deployment", [deployment])["containers"][0]["readinessProbe"]["httpGet"]["path"] == "/online"
+    with pytest.raises(AssertionError, match="kubeVersion"):
+        helm("template", "live", copy, "--kube-version=1.28.9")
+
+
+@pytest.mark.parametrize("earlier_library", ["folder", "archive", "both"])
+def test_steps_of_the_manual_leave_one_library(tmp_path, earlier_library):
+    """The manual of 0.12 copied the library's folder, and that of 0.13 added an archive."""
+    helm("version")
+    write_release("0.12.0", tmp_path, "deploy/helm")
+    chart = shutil.copytree(EXAMPLE_CHART, tmp_path / "shop")
+    if earlier_library != "archive":
+        shutil.copytree(tmp_path / "deploy" / "helm", chart / "charts" / "gossipcar")
+    if earlier_library != "folder":
+        helm("package", str(tmp_path / "deploy" / "helm"), f"--destination={chart}/charts")
+    edit(chart / "Chart.yaml", "file://../../deploy/helm", f"file://{HELM}")
+    subprocess.run(["sh", "-ec", "\n".join(HELM_LIBRARY_UPDATE)], cwd=chart, check=True, capture_output=True)
+    assert [path.name for path in (chart / "charts").iterdir()] == [f"gossipcar-{__version__}.tgz"]
+    assert "READY_DNS_NAME" in helm("template", "live", str(chart))

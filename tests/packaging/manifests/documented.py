@@ -31,6 +31,7 @@ BLOCK, BLOCK_OBJECTS = _blocks("yaml", text_of("install/kubernetes#install"))
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
 KUSTOMIZATION, DEPLOYMENT = _blocks("yaml", KUSTOMIZE_PAGE)
 HELM_SETUP, HELM_PROOF = (commands(HELM_PAGE, word) for word in ("helm install", "doctor"))
+HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
 HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
 HELM_SEED, HELM_HOOK, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
 (HELM_FLAGS,) = _blocks("json", FLAGS_PAGE)
@@ -38,7 +39,7 @@ BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = _blocks("yaml", text_of("use
 POLICIES = _blocks("yaml", text_of("install/platforms#network-policies"))
 (HOST_NETWORK,) = _blocks("yaml", text_of("install/platforms#platforms"))
 TLS_BLOCK, TLS_VALUES = _blocks("yaml", _TLS)
-_CERTIFICATES, _SECRET, TLS_MOVE = (
+_CERTIFICATES, _SECRET = (
     "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in _blocks("console", _TLS)
 )
 TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
@@ -58,16 +59,16 @@ HELM_VALUES = re.sub(r"  seed.*\n", "", _SESSION_VALUES)
 
 
 def paste_block(workload: Document, name: str = "shop") -> list[Document]:
-    """Returns a workload with the documented block merged into its pod template, and the block's two objects.
+    """Returns a workload with the documented block merged into its pod template, and the block's three objects.
 
     Follows the comment on the budget's selector. `name` is the application's name.
     """
     (block,) = parse(BLOCK.replace("shop", name))
-    service, budget = parse(BLOCK_OBJECTS.replace("shop", name))
+    *services, budget = parse(BLOCK_OBJECTS.replace("shop", name))
     workload = copy.deepcopy(workload)
     _merge(block, workload["spec"].get("jobTemplate", workload)["spec"])
     budget["spec"]["selector"] = copy.deepcopy(workload["spec"].get("selector", budget["spec"]["selector"]))
-    return [workload, service, budget]
+    return [workload, *services, budget]
 
 
 def paste_tls(workload: Document) -> None:

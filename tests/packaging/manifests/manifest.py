@@ -92,7 +92,9 @@ class Manifest:
 
     def __init__(self, documents: list[Document]) -> None:
         self.documents = documents
-        (self.service,) = [d for d in documents if d["kind"] == "Service" and d["spec"]["ports"][0]["name"] == "peers"]
+        services = [d for d in documents if d["kind"] == "Service" and d["spec"]["ports"][0]["name"] == "peers"]
+        (self.service,) = [service for service in services if "-ready" not in service["metadata"]["name"]]
+        self.ready_service = next((service for service in services if service is not self.service), None)
         self.deployment = only("Deployment", documents)
         self.template: Document = self.deployment["spec"]["template"]
         self.pod: Document = self.template["spec"]
@@ -129,10 +131,14 @@ class Manifest:
         return {name: probe["httpGet"] for name, probe in self.node.items() if name.endswith("Probe")}
 
     def inline_service_name(self) -> "Manifest":
-        """Replaces the annotation through which the components pass the Service's name by that name."""
+        """Replaces the annotations through which the components pass the Services' names by these names."""
         name = self.template["metadata"]["annotations"].pop("gossipcar-service")
         self.node["env"] = [variable for variable in self.node["env"] if variable["name"] != "GOSSIPCAR_SERVICE"]
         next(variable for variable in self.node["env"] if variable["name"] == "MY_SERVICE_NAME")["value"] = name
+        if name := self.template["metadata"]["annotations"].pop("gossipcar-ready-service", None):
+            self.node["env"] = [each for each in self.node["env"] if each["name"] != "GOSSIPCAR_READY_SERVICE"]
+            ready = next(variable for variable in self.node["env"] if variable["name"] == "READY_DNS_NAME")
+            ready["value"] = ready["value"].replace("$(GOSSIPCAR_READY_SERVICE)", name)
         return self
 
     @property

@@ -90,7 +90,8 @@ def memory_limit_fits_a_full_map(manifest: Manifest) -> Iterator[str]:
 
 
 def environment_is_valid(manifest: Manifest) -> Iterator[str]:
-    known = {setting.name for setting in SETTINGS} | {"MY_POD_NAMESPACE", "MY_SERVICE_NAME", "GOSSIPCAR_SERVICE"}
+    known = {setting.name for setting in SETTINGS} | {"MY_POD_NAMESPACE", "MY_SERVICE_NAME"}
+    known |= {"GOSSIPCAR_SERVICE", "GOSSIPCAR_READY_SERVICE"}
     for variable in manifest.node["env"]:
         if variable["name"] not in known:
             yield f"{variable['name']} is not a setting"
@@ -126,6 +127,22 @@ def service_is_headless(manifest: Manifest) -> Iterator[str]:
         yield "the Service hides nodes that are not ready, so no node would ever find another"
     if any(port.get("targetPort", port["port"]) != port["port"] for port in spec["ports"]):
         yield "before Kubernetes 1.32, Endpoints leave out pods whose named port is that of a sidecar"
+
+
+def ready_service_lists_the_ready_pods_with_the_sidecar(manifest: Manifest) -> Iterator[str]:
+    service = manifest.ready_service
+    name = service and f"{service['metadata']['name']}.shop.svc"
+    if manifest.environ.get("READY_DNS_NAME") != name:
+        yield f"READY_DNS_NAME should be {name}"
+    if not service:
+        return
+    spec, labels = service["spec"], manifest.template["metadata"]["labels"]
+    if spec.get("clusterIP") != "None" or spec.get("publishNotReadyAddresses"):
+        yield "the Service must be headless, and leave out the pods that are not ready"
+    if not manifest.service["spec"]["selector"].items() <= spec["selector"].items() <= labels.items():
+        yield f"the Service must select the pods, and none that the peers' Service leaves out: {spec['selector']}"
+    if "gossipcar" not in spec["selector"]:
+        yield "at a first install, new nodes would wait for the old pods, which have no sidecar"
 
 
 def pods_are_restricted(manifest: Manifest) -> Iterator[str]:
@@ -241,6 +258,7 @@ RULES: tuple[Rule, ...] = (
     environment_is_valid,
     service_links_are_off,
     service_is_headless,
+    ready_service_lists_the_ready_pods_with_the_sidecar,
     pods_are_restricted,
     users_can_be_chosen_by_the_cluster,
     proxy_of_a_service_mesh_starts_first,

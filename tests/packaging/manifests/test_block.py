@@ -45,6 +45,7 @@ def test_block_follows_the_rules_for_the_sidecar(pasted):
         rules.resources_are_set,
         rules.memory_limit_fits_a_full_map,
         rules.service_is_headless,
+        rules.ready_service_lists_the_ready_pods_with_the_sidecar,
         rules.pods_are_restricted,
         rules.client_port_can_be_bound,
         rules.new_nodes_have_time_to_copy_the_map,
@@ -63,9 +64,10 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
         "PEER_SECRET_FILE": "/etc/gossipcar/secret",
         "MY_POD_NAME": "pod-1",  # with `hostname:` or in the host network, the host name is another
         "SERVICE_DNS_NAME": "shop-peers.shop.svc",
+        "READY_DNS_NAME": "shop-peers-ready.shop.svc",
         "CLUSTER_NAME": "shop/shop-peers",
     }
-    assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (1, 4)
+    assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (1, 6)
     assert '{name: CLIENT_PORT, value: "80"} # change this line, say to 8080, if your application has port 80' in BLOCK
 
 
@@ -84,8 +86,10 @@ def assert_same_map(block, components):
 def test_block_continues_the_map_of_components_with_their_own_map(pasted, tmp_path):
     components = render_example(tmp_path)
     assert_same_map(pasted, components)
-    components.service["spec"]["ports"][0].pop("protocol")  # the default
-    assert pasted.service == components.service
+    for service in (components.service, components.ready_service):
+        service["spec"]["ports"][0].pop("protocol")  # the default
+    assert (pasted.service, pasted.ready_service) == (components.service, components.ready_service)
+    assert pasted.environ["READY_DNS_NAME"] == components.environ["READY_DNS_NAME"]
 
 
 def test_block_with_tls_has_the_certificate_of_the_component_and_probes_the_health_port(tmp_path):

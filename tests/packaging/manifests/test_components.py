@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.packaging.manifests.documented import HOST_NETWORK, KUSTOMIZE_PAGE
+from tests.packaging.manifests.documented import HOST_NETWORK, KUSTOMIZATION, KUSTOMIZE_PAGE
 from tests.packaging.manifests.manifest import (
     KUSTOMIZE,
     Document,
@@ -137,7 +137,7 @@ def settings_of(document):
 def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_workload(tmp_path):
     listed = re.findall(r"^\| `([a-z-]+)` \|", KUSTOMIZE_PAGE, re.MULTILINE)
     assert {*listed, "secured"} == {folder.name for folder in (KUSTOMIZE / "components").iterdir()}
-    rename = "patches: [{target: {kind: Service}, patch: '- {op: replace, path: /metadata/name, value: shop-peers}'}]"
+    rename = KUSTOMIZATION[KUSTOMIZATION.index("patches:") : KUSTOMIZATION.index("  - target: {kind: Deployment")]
     own = [workload(kind) for kind, _, _ in WORKLOADS]
     rendered = render_with(tmp_path, [name for name in listed if name != "secret-permissive"], own, rename)
     assert schema_errors(render_documents(tmp_path)) == []
@@ -152,6 +152,7 @@ def test_manual_lists_all_components_in_an_order_that_works_for_every_kind_of_wo
         assert expected.items() <= settings_of(document).items()
         metadata = template_of(document)["metadata"]
         assert (metadata["labels"]["gossipcar"], metadata["annotations"]["gossipcar-service"]) == ("shop-peers",) * 2
+        assert metadata["annotations"]["gossipcar-ready-service"] == "shop-peers-ready"
 
 
 def test_all_workloads_leaves_out_a_workload_with_the_label_none(tmp_path):

@@ -42,8 +42,11 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path, values, c
         "Deployment",
         "PodDisruptionBudget",
         "Service",
+        "Service",
     ]
-    assert release.service == kustomized.service
+    assert (release.service, release.ready_service) == (kustomized.service, kustomized.ready_service)
+    labels = release.template["metadata"]["labels"]
+    release.template["metadata"]["labels"] = {name: labels[name] for name in ("app", "gossipcar")}
     assert release.template["metadata"] == kustomized.template["metadata"]
     assert release.environ == kustomized.environ
     for manifest in (release, kustomized):
@@ -125,7 +128,7 @@ def render_subcharts(folder, names, template=HELM_TEMPLATE, values=HELM_VALUES):
 
 def test_two_subcharts_have_a_map_each(tmp_path):
     documents = render_subcharts(tmp_path, ["shop", "blog"])
-    assert len({(document["kind"], document["metadata"]["name"]) for document in documents}) == 6
+    assert len({(document["kind"], document["metadata"]["name"]) for document in documents}) == 8
     for name in ("shop", "blog"):
         own = Manifest([document for document in documents if name in document["metadata"]["name"]])
         assert own.environ["CLUSTER_NAME"] == f"shop/live-{name}-peers"
@@ -156,6 +159,7 @@ def test_only_hooks_wait_for_no_successor_and_for_no_service(tmp_path, sidecar, 
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", f"gossipcar.{sidecar}"))
     environ = render_release(chart, "shop", *options).environ
     assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == (waits, policy)
+    assert ("READY_DNS_NAME" in environ) is (policy == "strict")
 
 
 @pytest.mark.parametrize(
@@ -167,3 +171,35 @@ def test_budget_keeps_its_selector_and_lets_unhealthy_pods_go_only_if_the_last_o
     no_jobs = {"key": "batch.kubernetes.io/job-name", "operator": "DoesNotExist"}
     selector = {"matchLabels": {"gossipcar": "shop-shop-peers"}, "matchExpressions": [no_jobs]}
     assert budget == {"maxUnavailable": 1, "selector": selector}
+
+
+@pytest.mark.parametrize(
+    ("name", "ready_name"),
+    [
+        ("a" * 57, "a" * 57 + "-ready"),
+        ("a" * 58, "a" * 48 + "-d5c039b7-ready"),
+        ("a" * 63, "a" * 48 + "-7d3e74a0-ready"),
+    ],
+    ids=len,
+)
+def test_name_that_fits_stays_and_its_second_service_fits_too(chart, name, ready_name):
+    manifest = render_release(chart, "shop", f"--set=gossipcar.serviceName={name}")
+    assert (manifest.service["metadata"]["name"], manifest.environ["CLUSTER_NAME"]) == (name, f"shop/{name}")
+    assert manifest.ready_service["metadata"]["name"] == ready_name
+    assert manifest.environ["READY_DNS_NAME"] == f"{ready_name}.shop.svc"
+
+
+def test_release_name_that_is_too_long_fails_the_render(chart):
+    with pytest.raises(AssertionError, match=r"has 64 characters, .* allows 63: set a shorter gossipcar\.serviceName"):
+        render_release(chart, "a" * 53)
+
+
+@pytest.mark.parametrize(("value", "is_on"), [("true", True), ("On", True), ("false", False), ("off", False)])
+def test_ready_service_takes_the_usual_words(chart, value, is_on):
+    manifest = render_release(chart, "shop", f"--set-string=gossipcar.readyService={value}")
+    assert (bool(manifest.ready_service), "READY_DNS_NAME" in manifest.environ) == (is_on, is_on)
+
+
+def test_ready_service_takes_no_name(chart):
+    with pytest.raises(AssertionError, match="readyService=shop-ready is not allowed: give true or false"):
+        render_release(chart, "shop", "--set=gossipcar.readyService=shop-ready")

@@ -280,7 +280,7 @@ def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
     chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HELM_SEED)
     whole = parse(helm("template", chart))
-    assert len(whole) == 7
+    assert len(whole) == 8
     alone = parse(helm("template", chart, "--set=gossipcar.sharedObjects=false"))
     assert [*filter(None, alone)] == [only("Deployment", whole)]
 

@@ -43,6 +43,7 @@ def test_duplicate_key_is_an_error() -> None:
 
 
 NAME = "app.kubernetes.io/name"
+READY = "ready_service_lists_the_ready_pods_with_the_sidecar"
 SECRET = {"name": "key", "secret": {"secretName": "key", "defaultMode": 0o440}}
 VIOLATIONS: list[tuple[str, Change]] = [
     ("selectors_match_labels", lambda m: m.service["spec"]["selector"].update({NAME: "other"})),
@@ -62,6 +63,10 @@ VIOLATIONS: list[tuple[str, Change]] = [
     ("service_is_headless", lambda m: m.service["spec"].pop("clusterIP")),
     ("service_is_headless", lambda m: m.service["spec"].pop("publishNotReadyAddresses")),
     ("service_is_headless", lambda m: m.service["spec"]["ports"][0].update(targetPort="peers")),
+    (READY, lambda m: m.ready_service["spec"]["selector"].pop("gossipcar")),
+    (READY, lambda m: m.ready_service["spec"]["selector"].pop(NAME)),
+    (READY, lambda m: m.ready_service["spec"].update(publishNotReadyAddresses=True)),
+    (READY, lambda m: m.ready_service["metadata"].update(name="other-ready")),
     ("pods_are_restricted", lambda m: m.node["securityContext"].pop("runAsNonRoot")),
     ("pods_are_restricted", lambda m: m.pod.update(volumes=[{"name": "all", "hostPath": {"path": "/"}}])),
     ("users_can_be_chosen_by_the_cluster", lambda m: m.node["securityContext"].update(runAsUser=65532)),

@@ -40,11 +40,15 @@ def test_every_overlay_is_tested() -> None:
     assert {folder for folder in folders if not folder.startswith("components/")} == set(OVERLAYS)
 
 
-def test_base_equals_k8s_deploy_yaml_with_its_defaults() -> None:
+def test_base_equals_k8s_deploy_yaml_with_its_defaults_and_without_the_ready_service() -> None:
+    """People refer to the base, so it stays as released."""
+
     def by_kind(documents: list[Document]) -> dict[str, Document]:
         return {document["kind"]: document for document in documents}
 
     base, single_file = render(KUSTOMIZE / "base").inline_service_name(), load()
+    single_file.documents.remove(single_file.ready_service)
+    single_file.node["env"] = [each for each in single_file.node["env"] if each["name"] != "READY_DNS_NAME"]
     defaults = {setting.name: setting.default for setting in SETTINGS if setting.name in base.environ}
     names = {"MY_POD_NAME": "pod-1", "MY_SERVICE_NAME": "gossipcar-example"}
     assert base.environ == defaults | names | single_file.environ

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.kubernetes.application import Application, kubectl
+from tests.system.kubernetes.faults import switch_dns_cache
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -30,3 +31,11 @@ def application(cluster_script: str, request: pytest.FixtureRequest) -> Iterator
         application.wait()
         application.write_old_keys()
         yield application
+
+
+@pytest.fixture
+def dns_cache(cluster_script: str) -> Iterator[None]:
+    """Lets the DNS server cache its answers for 30 s, as in most clusters."""
+    switch_dns_cache(cluster_script, "on")
+    yield
+    switch_dns_cache(cluster_script, "off")

@@ -1,34 +1,16 @@
 """The doctor in a real cluster, whose DNS server caches its answers."""
 
-import subprocess
-from collections.abc import Iterator
-
 import pytest
 
 from tests.packaging.manifests.documented import BLOCK_SETUP
 from tests.system.kubernetes.application import Application, wait_until
-from tests.system.kubernetes.faults import switch, switch_dns_cache
+from tests.system.kubernetes.faults import switch
 from tests.system.kubernetes.installs import Chart
 
 pytestmark = pytest.mark.release
 
 
-@pytest.fixture
-def _dns_cache(cluster_script: str) -> Iterator[None]:
-    switch_dns_cache(cluster_script, "on")
-    yield
-    switch_dns_cache(cluster_script, "off")
-
-
-def doctor(application: Application, pod: str) -> tuple[int, list[str]]:
-    """Returns the exit status, and the lines that are not `ok`."""
-    command = ["kubectl", "-n", application.namespace, "exec", pod, "-c", "gossipcar", "--", "gossipcar", "doctor"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    print(done.stdout)
-    return done.returncode, [line for line in done.stdout.splitlines() if not line.startswith("ok")]
-
-
-@pytest.mark.usefixtures("_dns_cache")
+@pytest.mark.usefixtures("dns_cache")
 def test_doctor_finds_nothing_after_rollouts_but_names_a_pod_that_is_cut_off(cluster_script, tmp_path):
     with Application("doctor") as application:
         application.shell(BLOCK_SETUP[1])
@@ -39,7 +21,7 @@ def test_doctor_finds_nothing_after_rollouts_but_names_a_pod_that_is_cut_off(clu
             application.run("rollout", "restart", "deployment/live-shop")
             application.run("rollout", "status", "deployment/live-shop", "--timeout=240s", seconds=250)
             for pod in install.running_pods():  # the youngest first
-                assert doctor(application, pod["metadata"]["name"]) == (0, ["nothing is wrong"])
+                assert application.doctor(pod["metadata"]["name"]) == (0, ["nothing is wrong"])
 
         install.wait()
         youngest, *others = install.running_pods()
@@ -49,9 +31,9 @@ def test_doctor_finds_nothing_after_rollouts_but_names_a_pod_that_is_cut_off(clu
         wait_until(lambda: lost["metadata"]["name"] in application.run(*peers), 30, "a sync, which has the pod's name")
         switch(cluster_script, "off", lost["spec"]["nodeName"])
         try:
-            status, problems = doctor(application, name)
+            status, problems = application.doctor(name)
             assert (status, any(line.startswith(f"wrong    peer {address}: ") for line in problems)) == (1, True)
             named = f"{lost['metadata']['name']} at {address}"
-            wait_until(lambda: named in "".join(doctor(application, name)[1]), 30, "the pod's name")
+            wait_until(lambda: named in "".join(application.doctor(name)[1]), 30, "the pod's name")
         finally:
             switch(cluster_script, "on", lost["spec"]["nodeName"])

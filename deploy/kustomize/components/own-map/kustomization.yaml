@@ -25,7 +25,7 @@ patches:
         path: /spec/template
   - target:
       kind: Service
-      name: gossipcar-peers
+      name: gossipcar-(peers|ready)
     patch: |-
       - op: replace
         path: /spec/selector/gossipcar

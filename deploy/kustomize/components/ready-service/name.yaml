@@ -1,0 +1,23 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: any
+spec:
+  template: &template
+    metadata:
+      annotations:
+        gossipcar-ready-service: gossipcar-ready # see names.yaml
+    spec:
+      initContainers:
+        - name: gossipcar
+          env:
+            - name: MY_POD_NAMESPACE # moves it before its use
+            - name: GOSSIPCAR_READY_SERVICE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.annotations['gossipcar-ready-service']
+            - name: READY_DNS_NAME
+              value: $(GOSSIPCAR_READY_SERVICE).$(MY_POD_NAMESPACE).svc
+  jobTemplate:
+    spec:
+      template: *template
