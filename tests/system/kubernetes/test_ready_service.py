@@ -44,7 +44,7 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
             wait_until(lambda: sum("running" in sidecar_of(pod)["state"] for pod in install.running_pods()) == 4, 90)
             (new,) = {*install.pod_names()} - {*old}
             stats = "exec", new, "-c", "gossipcar", "--", "gossipcar", "stats"
-            wait_until(lambda: int(application.run(*stats).split()[0].partition("=")[2]) > 70, 120, "a long stall", 5)
+            wait_until(lambda: int(application.run(*stats).split()[0].partition("=")[2]) > 70, 120, "a long stall", pause=5)
             assert {*install.pod_names()} == {new, *old}
             log = application.run("logs", new, "-c", "gossipcar").splitlines()
             assert any("level=warning" in line and "which Kubernetes lists as ready" in line for line in log)
@@ -98,7 +98,7 @@ def test_machine_that_returns_alone_after_a_power_cut_serves_within_two_minutes(
         cut = time.monotonic()
         try:
             switch(cluster_script, "on", returning)
-            wait_until(serves, 120, "a pod that serves", 1)
+            wait_until(serves, 120, "a pod that serves")
             print(f"it serves {time.monotonic() - cut:.0f} s after the power cut")
             assert install.redis("SET session ann", pod=before["metadata"]["name"]) == ["+OK"]
         finally:
