@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
-from gossip.cli.other_files import START_BYTES, describe, may_be_seed_file
+from gossip.cli.other_files import START_BYTES, describe, quote_start
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 
 FORMAT, VERSION = "gossipcar-export", 1
@@ -40,10 +40,10 @@ class Batch(NamedTuple):
 
 
 class MayBeSeedFile(DamagedFile):
-    """The input is no export, but begins like a seed file. `lines` yields its content, which a pipe gives only once."""
+    """The input is text, but no export. `lines` yields its content, which a pipe gives only once."""
 
-    def __init__(self, lines: Iterable[bytes]) -> None:
-        super().__init__("this is not an export, but a JSON object")
+    def __init__(self, lines: Iterable[bytes], quoted_start: str) -> None:
+        super().__init__("this is not an export" + (quoted_start and f", but text that begins with {quoted_start}"))
         self.lines = lines
 
 
@@ -122,9 +122,10 @@ def _not_an_export(number: int, start: bytes, lines: Iterator[tuple[int, bytes]]
     rest = (line for _, line in lines)
     while len(start) < START_BYTES and (line := next(rest, b"")):
         start += line
-    if may_be_seed_file(start[:START_BYTES]):
-        return MayBeSeedFile(chain(repeat(b"\n", number - 1), [start], rest))  # errors keep their line numbers
-    return DamagedFile(f"line {number}: this is not an export, but {describe(start[:START_BYTES])}")
+    if description := describe(start[:START_BYTES]):
+        return DamagedFile(f"line {number}: this is not an export, but {description}")
+    content = chain(repeat(b"\n", number - 1), [start], rest)  # errors keep their line numbers
+    return MayBeSeedFile(content, quote_start(start[:START_BYTES]))
 
 
 def _parse_end_line(number: int, line: bytes) -> Mapping[str, Any] | None:

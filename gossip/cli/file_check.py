@@ -1,15 +1,15 @@
 """`import --check FILE`: reads a file with a node's own parsers, and with the limits that the environment sets."""
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from gossip.cli import DONE, FAILED, NEGATIVE, WrongUsage, fail, warn, write_line
 from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, read_batches
 from gossip.cli.progress import count_keys
-from gossip.cli.seed_file import parse_seed_file
+from gossip.cli.seed_file import check_prefixes, parse_seed_file
 from gossip.cli.transfer import input_name, open_input
 from gossip.config.settings import SettingError, load_settings
-from gossip.frontends.http.seeds import without_expired
+from gossip.frontends.http.seeds.parser import without_expired
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.response import HttpError
@@ -18,16 +18,20 @@ from gossip.store.layer import store_limits
 from gossip.store.store import Store
 
 
-def run_file_check(path: str) -> int:
-    """Prints what the file is, or its first error, and returns the exit status. Raises WrongUsage."""
+def run_file_check(path: str, pruned: Sequence[str]) -> int:
+    """Prints what the file is, or its first error, and returns the exit status. Raises WrongUsage.
+
+    `pruned` are the prefixes of `--prune`. MANAGED_PREFIXES stands in for them.
+    """
     name = input_name(path)
     try:
-        store = Store(0, limits=store_limits(load_settings({}, os.environ)))
+        settings = load_settings({}, os.environ)
+        store, prefixes = Store(0, limits=store_limits(settings)), pruned or settings.managed_prefixes
         with open_input(path) as file:
             try:
                 verdict = f"a valid export with {count_keys(_check_export(read_batches(file), store))}"
             except MayBeSeedFile as found:
-                verdict = f"a valid seed file with {count_keys(_check_seeds(found.lines, store, name))}"
+                verdict = f"a valid seed file with {count_keys(_check_seeds(found, store, name, prefixes))}"
     except SettingError as error:
         raise WrongUsage(str(error)) from None
     except OSError as error:
@@ -45,9 +49,10 @@ def _check_export(batches: Iterable[Batch], store: Store) -> int:
     return sum(len(parse_records(store, lambda _: VOLATILE_LRU, lines, first)) for first, lines in batches)
 
 
-def _check_seeds(lines: Iterable[bytes], store: Store, name: str) -> int:
+def _check_seeds(file: MayBeSeedFile, store: Store, name: str, prefixes: Sequence[str]) -> int:
     """Returns the number of keys. Raises DamagedFile or StoreFull."""
     limits = store.limits
-    items = parse_seed_file(lines, limits.store_bytes, limits.value_bytes, lambda text: warn(f"{name}: {text}"))
+    items = parse_seed_file(file, limits.store_bytes, limits.value_bytes, lambda text: warn(f"{name}: {text}"))
+    check_prefixes(items, prefixes)
     store.seed(without_expired(items))
     return len(items)

@@ -53,19 +53,26 @@ _KINDS = (
 """Pairs of (pattern for the start of a file, what the file is and how to import it). The first match counts."""
 
 
-def may_be_seed_file(start: bytes) -> bool:
-    """Returns whether a file begins with a JSON object that is no part of an export."""
-    return start.lstrip().startswith(b"{") and not any(re.match(pattern, start) for pattern, _ in _KINDS)
-
-
 def describe(start: bytes) -> str:
-    """Returns what a file that begins with `start` is, and what to do. Quotes at most a few printable characters."""
+    """Returns what a file that begins with `start` is, and what to do; empty for text that may be a seed file."""
     for pattern, description in _KINDS:
         if re.match(pattern, start):
             return description
-    advice = "name a file that `export` wrote, or a seed file: one JSON object"
-    line = " ".join(start.partition(b"\n")[0].decode(errors="surrogateescape").split())
-    excerpt = line[:_EXCERPT_CHARACTERS]
-    if not excerpt.isprintable():
-        return f"binary data; {advice}"
-    return f"text that begins with `{excerpt}{'...' if excerpt != line else ''}`; {advice}"
+    if _is_object(start) or _first_line(start)[:_EXCERPT_CHARACTERS].isprintable():
+        return ""
+    return "binary data; name a file that `export` wrote, or a seed file: one JSON object"
+
+
+def quote_start(start: bytes) -> str:
+    """Returns the first few characters of a text, which may be a program's error; empty for a JSON object."""
+    line = _first_line(start)
+    cut = "..." if len(line) > _EXCERPT_CHARACTERS else ""
+    return "" if _is_object(start) else f"`{line[:_EXCERPT_CHARACTERS]}{cut}`"
+
+
+def _is_object(start: bytes) -> bool:
+    return start.lstrip().startswith(b"{")
+
+
+def _first_line(start: bytes) -> str:
+    return " ".join(start.partition(b"\n")[0].decode(errors="surrogateescape").split())

@@ -1,19 +1,22 @@
 """`import --prune`: deletes the keys under a prefix which the imported file lacks.
 
 Invariant: only keys that the file lacks are deleted, each by its name. So no key of the file is removed, even briefly.
+A key that has expired in the file counts as lacking.
 """
 
 import json
 from argparse import ArgumentTypeError
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 from gossip.cli import warn
 from gossip.cli.client_commands import utf8
 from gossip.cli.export_file import Batch
 from gossip.client import Client
+from gossip.clock import wall_micros
 from gossip.parsing.json_fields import FieldNames
 
-_KEY_FIELD = FieldNames("key")
+_FIELDS = FieldNames("key", "expiry", "ttl")
 
 
 def prune_prefix(argument: str) -> str:
@@ -35,16 +38,27 @@ class KeptKeys:
     def add(self, batch: Batch) -> None:
         """Notes the keys of a batch that the node has accepted, so its records are valid."""
         if self._prefixes:
-            keys = (_KEY_FIELD.respell(json.loads(line))["key"] for line in batch.lines.split(b"\n") if line.strip())
+            records = (_FIELDS.respell(json.loads(line)) for line in batch.lines.split(b"\n") if line.strip())
+            keys = (record["key"] for record in records if not _has_expired(record))
             self._keys.update(key for key in keys if key.startswith(self._prefixes))
 
     def find_others(self, client: Client) -> list[str]:
         """Returns the map's other keys under the prefixes. Warns about a prefix that may be mistyped."""
         others: set[str] = set()
         for prefix in self._prefixes:
-            if not (keys := {*client.keys(prefix)}):
+            if not (keys := {*list_keys(client, prefix)}):
                 warn(f"--prune has no effect, because no key begins with {prefix!r}")
             elif not any(key.startswith(prefix) for key in self._keys):
                 warn(f"the file has no key that begins with {prefix!r}, so --prune deletes all of them")
             others |= keys - self._keys
         return sorted(others)
+
+
+def _has_expired(record: Mapping[str, Any]) -> bool:
+    return record.get("ttl") is None and 0 < (record.get("expiry") or 0) <= wall_micros()
+
+
+def list_keys(client: Client, prefix: str) -> Iterator[str]:
+    """Yields the map's keys under a prefix. It exports them, because a listing can't go on after a very long key."""
+    for page in client.export_records(prefix):
+        yield from (json.loads(line)["key"] for line in page.split(b"\n") if line)

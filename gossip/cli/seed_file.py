@@ -3,60 +3,74 @@
 import base64
 import json
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from gossip.cli.export_file import Batch, DamagedFile, in_batches
+from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, in_batches
 from gossip.parsing.units import to_bytes
 
 if TYPE_CHECKING:
     from gossip.keyspace.attributes import Item
 
+Seeds = Mapping[bytes, "Item"]
 
-def read_seed_batches(lines: Iterable[bytes], stats: Mapping[str, str], warn: Callable[[str], None]) -> Iterator[Batch]:
-    """Checks a whole seed file, and returns its keys in batches. Raises OSError or DamagedFile.
 
-    `stats` are the node's statistics. `warn` gets each problem that doesn't prevent the import.
-    """
+def read_seeds_for(file: MayBeSeedFile, stats: Mapping[str, str], warn: Callable[[str], None]) -> Seeds:
+    """Returns the result of `parse_seed_file` for the node with these statistics."""
     # Imported here, so that the other commands start quickly.
     from gossip.config.settings import load_settings
 
     defaults = load_settings({}, {})  # for an older node that doesn't report its limits
     store_size = re.search("MAX_STORE_BYTES:([^,]+)", stats.get("sharedSettings", ""))
     max_store_bytes = to_bytes(store_size[1]) if store_size else defaults.max_store_bytes
-    items = parse_seed_file(lines, max_store_bytes, int(stats.get("maxValueBytes", defaults.max_value_bytes)), warn)
-    records = (_to_record(key, item.value, item.expires_at, item.content_type) for key, item in items.items())
-    return in_batches(enumerate(records, 1))
+    return parse_seed_file(file, max_store_bytes, int(stats.get("maxValueBytes", defaults.max_value_bytes)), warn)
 
 
 def parse_seed_file(
-    lines: Iterable[bytes], max_store_bytes: int, max_value_bytes: int, warn: Callable[[str], None]
+    file: MayBeSeedFile, max_store_bytes: int, max_value_bytes: int, warn: Callable[[str], None]
 ) -> "dict[bytes, Item]":
-    """Returns a seed file's items by key, for a node with these limits. Raises OSError or DamagedFile."""
-    from gossip.frontends.http.seeds import max_seed_file_bytes, parse_seeds
+    """Returns a seed file's items by key, for a node with these limits. Raises OSError or DamagedFile.
+
+    `warn` gets each problem that doesn't prevent the import.
+    """
+    from gossip.frontends.http.seeds.parser import max_seed_file_bytes, parse_seeds
     from gossip.net.http.response import HttpError
 
     limit = max_seed_file_bytes(max_store_bytes)
     try:
-        items, problems = parse_seeds(_join(lines, limit), limit, max_value_bytes)
+        items, problems = parse_seeds(_join(file, limit), limit, max_value_bytes)
     except HttpError as error:
-        raise _unusable(str(error)) from None
+        raise _unusable(file, str(error)) from None
     for problem in problems:
         warn(problem)
     return items
 
 
-def _join(lines: Iterable[bytes], limit: int) -> bytes:
+def check_prefixes(seeds: Seeds, prefixes: Sequence[str], exists: Callable[[bytes], object] = lambda _: False) -> None:
+    """Raises DamagedFile if the keys seem to lack one of the prefixes. `exists` says whether the map has a key."""
+    from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
+
+    if problem := explain_lost_prefix(seeds, [prefix.encode() for prefix in prefixes], exists):
+        raise DamagedFile(f"it would delete all keys under a prefix, because {problem}")
+
+
+def to_batches(seeds: Seeds) -> Iterator[Batch]:
+    """Yields the records of a seed file's keys."""
+    records = (_to_record(key, item.value, item.expires_at, item.content_type) for key, item in seeds.items())
+    return in_batches(enumerate(records, 1))
+
+
+def _join(file: MayBeSeedFile, limit: int) -> bytes:
     text = bytearray()
-    for line in lines:
+    for line in file.lines:
         text += line
         if len(text) > limit:
-            raise _unusable(f"it has over {limit} bytes (the limit follows MAX_STORE_BYTES)")
+            raise _unusable(file, f"it has over {limit} bytes (the limit follows MAX_STORE_BYTES)")
     return bytes(text)
 
 
-def _unusable(reason: str) -> DamagedFile:
-    return DamagedFile(f"this is not an export, and cannot be used as a seed file: {reason}")
+def _unusable(file: MayBeSeedFile, reason: str) -> DamagedFile:
+    return DamagedFile(f"{file}, and cannot be used as a seed file: {reason}")
 
 
 def _to_record(key: bytes, value: bytes, expiry: int, content_type: bytes) -> bytes:

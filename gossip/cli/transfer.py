@@ -10,14 +10,15 @@ import tempfile
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import cache
 from typing import BinaryIO
 
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
 from gossip.cli.client_commands import TOO_FEW_PEERS, NewParser, client_parser, duration, peer_count, utf8
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, MayBeSeedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
-from gossip.cli.prune import KeptKeys, prune_prefix
-from gossip.cli.seed_file import read_seed_batches
+from gossip.cli.prune import KeptKeys, list_keys, prune_prefix
+from gossip.cli.seed_file import check_prefixes, read_seeds_for, to_batches
 from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused
 
@@ -190,7 +191,7 @@ def _run_import(client: Client, args: Namespace) -> int:
     try:
         verb = "read" if args.skip_existing else "imported"
         with open_input(args.file) as file, progress(verb) as report:
-            for batch in job.read(file, name):
+            for batch in job.read(file, name, args.prune):
                 job.send(batch)
                 kept.add(batch)
                 report(job.sent)
@@ -228,13 +229,19 @@ class Import:
         self._evictions_before = int(stats.get("nEvictions", 0))
         self._keys_before = int(stats.get("entries", 0))
 
-    def read(self, file: io.BufferedReader, name: str) -> Iterator[Batch]:
-        """Yields the batches of an export or a seed file. `name` is for warnings. Raises OSError or DamagedFile."""
+    def read(self, file: io.BufferedReader, name: str, pruned: Sequence[str]) -> Iterator[Batch]:
+        """Yields the batches of an export or a seed file. Raises OSError or DamagedFile.
+
+        `name` is for warnings, and `pruned` has the prefixes of `--prune`.
+        """
         try:
             yield from read_batches(file)
         except MayBeSeedFile as found:
             self._is_seed_file = True
-            yield from read_seed_batches(found.lines, self._stats, lambda problem: warn(f"{name}: {problem}"))
+            seeds = read_seeds_for(found, self._stats, lambda problem: warn(f"{name}: {problem}"))
+            live_keys = cache(lambda: {key.encode() for prefix in pruned for key in list_keys(self._client, prefix)})
+            check_prefixes(seeds, pruned, lambda key: key in live_keys())
+            yield from to_batches(seeds)
 
     def send(self, batch: Batch) -> None:
         """Writes a batch of keys to the node, and waits for the node's peers to ack it.

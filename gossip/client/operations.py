@@ -11,6 +11,7 @@ import json
 import re
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from datetime import timedelta
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -33,6 +34,10 @@ from .results import (
 _T = TypeVar("_T")
 
 _JSON = "application/json"
+_TOO_LONG = (414, 431)
+_DELETING_ENTRY = {"value": "", "expiry": 10**15}
+"""An entry that expired in 2001. Writing it deletes a key that is too long for a URL."""
+
 _MAX_QUERY_BYTES = 7500
 """Maximum length in bytes of the keys in one query string; more keys are split over several requests.
 
@@ -188,12 +193,19 @@ class Operations:
         """
         if if_match is not None and len(keys) != 1:
             raise ValueError("if_match goes with exactly one key")
-        headers = {"If-Match": if_match}
-        responses = []
+        request = partial(self._request, wait=wait, timeout=wait_timeout)
+        responses, found = [], False
         for batch in [*_batches(keys)]:  # a list, so that a wrong key raises before any key is deleted
-            response = await self._request("DELETE", "/map", headers=headers, wait=wait, timeout=wait_timeout, k=batch)
-            responses.append(response.expect(202, 204, 404))
-        found = any(response.found for response in responses)
+            try:
+                response = await request("DELETE", "/map", headers={"If-Match": if_match}, k=batch)
+                found |= response.expect(202, 204, 404).found
+            except RequestRefused as error:
+                if error.status not in _TOO_LONG or len(batch) > 1 or if_match is not None:
+                    raise
+                body = json.dumps({batch[0]: _DELETING_ENTRY}, ensure_ascii=False).encode()
+                response = await request("POST", "/map", body, {"Content-Type": _JSON})
+                found |= response.json(lambda counts: counts["overwritten"] > 0)
+            responses.append(response)
         if acks := [response.confirmed or 0 for response in responses if response.is_unacked]:
             raise NotConfirmed(min(acks), result=found)
         return found

@@ -19,8 +19,8 @@ UNKNOWN_CHART_VALUES = "UNKNOWN_CHART_VALUES"
 
 CHART_VALUES = (
     "image", "serviceName", "readyService", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile",
-    "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl", "disabledAlerts", "env",
-    "volumeMounts", "resources", "securityContext",
+    "managedPrefixes", "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl",
+    "disabledAlerts", "env", "volumeMounts", "resources", "securityContext",
 )  # fmt: skip
 
 _NAMES = [setting.name for setting in SETTINGS]
@@ -82,6 +82,8 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
     if settings.ready_dns_name and not settings.is_strict:
         mistakes.append("READY_DNS_NAME has no effect, so a rollout can lose the map: set BOOTSTRAP_POLICY=strict")
+    if settings.managed_prefixes and not settings.seed_file:
+        mistakes.append("MANAGED_PREFIXES has no effect without a file: set SEED_FILE, or the chart's seedFile")
     mistakes += map(_explain_chart_value, filter(None, environ.get(UNKNOWN_CHART_VALUES, "").split(",")))
     mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *find_unlikely_prefixes(settings)]
     risks = open_peer_port_warning(settings), _tls_mode_warning(settings), _open_client_port_warning(settings)

@@ -375,6 +375,8 @@ class Settings:
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that no client has written")
+    managed_prefixes: tuple[str, ...] = _setting("", _PREFIXES,
+        "Keys that follow SEED_FILE: they become equal to it when it changes, so those that it lacks are deleted")
     tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),
         "Maximum lifetime of a deleted key's tombstone, which keeps older values from returning")
     max_connections: int = _setting("512", _count_type("connections", 1, 100_000),

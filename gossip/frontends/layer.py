@@ -18,6 +18,7 @@ from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.router import Router
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, PORT_OF_PATH, bind_client_route
+from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM_MESSAGES
 from gossip.frontends.limits import PEER_LIMITS, PEER_THREADS, client_limits, command_port_limits
@@ -49,6 +50,7 @@ class PortLayer:
         storage: StoreLayer,
         sync: SyncLayer,
         keyspace: KeyspaceLayer,
+        managed: ManagedKeys,
         credentials: Credentials,
         ignored_input: IgnoredInput,
     ) -> None:
@@ -65,7 +67,7 @@ class PortLayer:
         events = EventEncoder(storage.store)
         streamer = Streamer(events.start_turn, settings.max_watchers, settings.request_seconds, STREAM_MESSAGES)
         self.status = NodeStatus(
-            context, storage, sync, keyspace, self.servers, streamer, ignored_input, credentials.expiries
+            context, storage, sync, keyspace, managed, self.servers, streamer, ignored_input, credentials.expiries
         )
         self.services = ApiServices(
             store=storage.store,

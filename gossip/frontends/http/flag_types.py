@@ -28,19 +28,36 @@ log = logging.getLogger("gossipcar.serving")
 
 def explain_boolean(key: bytes, value: bytes) -> str:
     """Returns the warning for a flag that only its letter case keeps from being a boolean; empty for other values."""
-    if not key.startswith(FLAG_PREFIX) or len(value) > _MAX_LENGTH:
-        return ""
-    try:
-        word = to_utf8(value).decode().strip()
-    except UnicodeDecodeError:
-        return ""
+    word = _word_of(value) if key.startswith(FLAG_PREFIX) else ""
     if word in _WORDS or word.lower() not in _WORDS:
         return ""
     return f"{_subject(key)} is the string {word}, not a boolean; write {word.lower()}"
 
 
+def explain_emptied(key: bytes, old: Entry | None) -> str:
+    """Returns the warning for a flag that becomes empty, if its `old` value was a boolean; else an empty string.
+
+    axios and requests send no body for `false`. An empty flag that was no boolean is likely to be meant.
+    """
+    if not (key.startswith(FLAG_PREFIX) and old and is_boolean(old.value or b"")):
+        return ""
+    return f"{_subject(key)} is now empty, not a boolean; some clients send no body for false, so write it as text"
+
+
+def is_boolean(value: bytes) -> bool:
+    """Returns whether a value is a boolean word, in any letter case."""
+    return _word_of(value).lower() in _WORDS
+
+
+def _word_of(value: bytes) -> str:
+    try:
+        return to_utf8(value).decode().strip() if len(value) <= _MAX_LENGTH else ""
+    except UnicodeDecodeError:
+        return ""
+
+
 def explain_quoted_number(key: bytes, value: bytes) -> str:
-    """Returns the warning for a flat string of a seed file that is a number as a flag; empty for other strings."""
+    """Returns the warning for a string of a seed file that is a number as a flag; empty for other strings."""
     if not key.startswith(FLAG_PREFIX) or len(value) > _MAX_LENGTH:
         return ""
     try:
@@ -67,11 +84,13 @@ class MistypedFlags:
             self._on_change(key, None, entry)
         store.on_change(self._on_change)
 
-    def _on_change(self, key: bytes, _: Entry | None, new: Entry | None) -> None:
-        if not key.startswith(FLAG_PREFIX):
+    def _on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        if not key.startswith(FLAG_PREFIX) or (old and new and old.value == new.value):
             return
         self._problems.pop(key, None)
-        problem = explain_boolean(key, new.value) if new and new.value else ""
+        if not new or new.value is None:
+            return
+        problem = explain_boolean(key, new.value) if new.value else explain_emptied(key, old)
         if problem and len(self._problems) < _MAX_REMEMBERED:
             self._problems[key] = problem
 

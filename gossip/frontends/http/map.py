@@ -4,7 +4,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from gossip.frontends.http.flag_types import explain_boolean
+from gossip.frontends.http.flag_types import explain_boolean, explain_emptied
 from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
 from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.formats.encoding import (
@@ -250,8 +250,9 @@ def write_value(services: ApiServices, request: Request) -> Response:
     content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
     refuse_marker(content_type)
     key = _path_key(request)
+    emptied = "" if request.has_body else explain_emptied(key, services.store.get(key))
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
-    if problem := explain_boolean(key, request.body):
+    if problem := emptied or explain_boolean(key, request.body):
         return with_warnings([problem], response)
     return response
 

@@ -138,7 +138,7 @@ class PeerClient:
         The arguments name this node.
         """
         for address in self.peers.presumed_alive().values():
-            yield self._ask_stats(address, cluster, node_id)
+            yield self.ask_stats_at(address, cluster, node_id) or {}
 
     def ask_about_silent_addresses(self, cluster: str, node_id: int) -> None:
         """Takes over one peer's verdict on each address that only a peer can explain (`health.py`). Blocks if there is
@@ -146,7 +146,7 @@ class PeerClient:
         silent = [address for address, peer in self.peers.shown().items() if health.is_unexplained(peer)]
         if not silent or not (source := self.peers.pick_alive()):
             return
-        stats = self._ask_stats(source, cluster, node_id)
+        stats = self.ask_stats_at(source, cluster, node_id) or {}
         left, failing = (stats.get(name, "").split(",") for name in ("leftPeers", "failingPeers"))
         for address in silent:
             if str(address) in left:
@@ -154,11 +154,12 @@ class PeerClient:
             elif str(address) in failing and self.peers.adopt_verdict(address, PeerUnreachable.kind):
                 self._report(address, PeerUnreachable.kind, f"{address} answers neither this node nor {source}")
 
-    def _ask_stats(self, address: Address, cluster: str, node_id: int) -> dict[str, str]:
+    def ask_stats_at(self, address: Address, cluster: str, node_id: int) -> dict[str, str] | None:
+        """Returns one peer's `Message.stats`; None if it fails. Blocks. The other arguments name this node."""
         try:
             reply = self.send(address, id_question(cluster, node_id, self._wall()), SILENCE_SECONDS)
         except PeerFault:  # the gossip rounds report a failing peer
-            return {}
+            return None
         return parse_stats(reply.message.stats)
 
     def answered(self, address: Address, own: NodeMeta, peer: NodeMeta) -> None:

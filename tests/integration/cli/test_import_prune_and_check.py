@@ -4,8 +4,10 @@ import gzip
 import json
 
 import pytest
+import requests
 
-from tests.support.commands import run, run_command
+from tests.support.commands import doctor, run, run_command
+from tests.support.nodes import wait_until
 
 SEEDS = '{\n"flags/a": "on",\n"flags/ö &+": 1\n}\n'
 EXPORT = """{"format": "gossipcar-export", "version": 1}
@@ -100,3 +102,93 @@ def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
     )
     status, _, error = check(MAX_STORE_BYTES="1024")
     assert (status, error.splitlines()[1]) == (1, "gossipcar: FILE does not fit into MAX_STORE_BYTES=1024")
+
+
+@pytest.mark.parametrize("text", ['{"beta": true, "new_search": false}', '{"beta": "Off", "limit": 3}'])
+def test_file_whose_keys_lack_the_prefix_deletes_nothing_and_fails_the_check(text, client, import_file):
+    cause = "because its keys lack flags/; write 'flags/beta' in place of 'beta'"
+    status, _, error = import_file(text, "--prune=config/", "--prune=flags/")
+    assert (status, [*client.keys()]) == (4, BEFORE)
+    assert error.endswith(f"FILE: it would delete all keys under a prefix, {cause} (nothing was imported)\n")
+    assert run(["import", "--check", "FILE", "--prune=flags/"], {})[0] == check(MANAGED_PREFIXES="flags/")[0] == 4
+    assert check()[::2] == (0, f"gossipcar: warning: FILE: the file has no flags, {cause}\n")
+    assert doctor("--seed-file=FILE").about("input") == [f"warning input: SEED_FILE: the file has no flags, {cause}"]
+
+
+def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, import_file):
+    status, _, error = import_file('{"a": 20, "config/a": 1}', "--prune=flags/")
+    assert (status, "write 'flags/a' in place of 'a'" in error, [*client.keys()]) == (4, True, BEFORE)
+
+
+@pytest.mark.parametrize("text", ["{}", '{"config/a": true}', '{"session": "ann"}'])
+def test_last_flag_can_be_removed(text, client, import_file):
+    assert import_file(text, "--prune=flags/")[0] == 0
+    assert [*client.keys()] == ["config/a", "session"]
+    assert run(["import", "--check", "FILE", "--prune=flags/"], {})[::2] == (0, "")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"flags/a": {"value": "on", "expiry": 1700000000000000}, "flags/b": 1}',
+        EXPORT.replace('"on"', '"on", "Expiry": 1700000000000000').replace("\\u00f6 &+", "b"),
+    ],
+)
+def test_flag_that_has_expired_in_the_file_goes_only_by_pruning(text, client, import_file):
+    assert (import_file(text)[1], client.get("flags/a")) == (b"imported 1 key; 1 had expired\n", b"1")
+    assert import_file(text, "--prune=flags/")[1] == b"imported 1 key; 1 had expired; pruned 2 keys\n"
+    assert [*client.keys("flags/")] == ["flags/b"]
+
+
+@pytest.mark.parametrize("length", [5000, 32_000])
+def test_keys_that_are_too_long_for_a_url_are_pruned(length, client, import_file):
+    client.put_many({f"flags/{number:03}{'é' * length}": "1" for number in range(12)})
+    client.put_many({f"flags/0{number:03}": "1" for number in range(995)})
+    assert import_file('{"flags/a": 1}', "--prune=flags/") == (0, b"imported 1 key; pruned 1,008 keys\n", "")
+    assert [*client.keys()] == ["config/a", "flags/a", "session"]
+    client.put_many({"é" * length: "1"})
+    assert (client.delete("é" * length), client.delete("é" * length)) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("---\nbeta: true\n", "it looks like YAML"),
+        ("# flags\r\nbeta: true\r\n", "it looks like YAML"),
+        ("# flags\nBETA=true\n", "it looks like a .env, TOML or properties file"),
+        ("export BETA=true\n", "it looks like a .env, TOML or properties file"),
+        ("[flags]\nbeta = true\n", "it looks like a .env, TOML or properties file"),
+        ('# flags\n{"flags/a": 1}', "remove the comment"),
+        ('["flags/a"]', "it is no JSON object"),
+    ],
+)
+def test_import_check_and_node_explain_a_text_in_the_same_words(text, cause, import_file):
+    imported = import_file(text)[2].removesuffix(" (nothing was imported)\n")
+    (of_node,) = [line for line in doctor("--seed-file=FILE").about("settings") if line.startswith("wrong")]
+    reason = of_node.partition("cannot be used: ")[2]
+    assert (cause in reason, imported.endswith(f"as a seed file: {reason}"), check()[2]) == (
+        True,
+        True,
+        f"{imported}\n",
+    )
+
+
+def test_number_with_the_type_string_is_named(tmp_path):
+    (tmp_path / "FILE").write_text('{"flags/v": {"type": "string", "value": "1.10"}, "flags/n": {"value": "20"}}')
+    (line,) = check()[2].splitlines()
+    assert line.startswith("gossipcar: warning: FILE: the flag 'v' is a number, despite its quotes")
+
+
+def test_boolean_flag_that_becomes_empty_is_named_until_it_is_repaired(node, client):
+    def put(key, value):
+        response = requests.put(f"{node.url}/map/{key}", data=value, timeout=10)
+        named = [each["text"] for each in json.loads(node.stats()["warnings"]) if "is now empty" in each["text"]]
+        return response.ok, "is now empty" in response.headers.get("Warning", ""), named
+
+    warning = "the flag 'beta' is now empty, not a boolean; some clients send no body for false, so write it as text"
+    client.put_many({"flags/beta": "on", "flags/banner": "Sale", "beta": "on"})
+    assert [put(key, "") for key in ("flags/banner", "flags/fresh", "beta")] == [(True, False, [])] * 3
+    assert (put("flags/beta", False), client.get("flags/beta")) == ((True, True, [warning]), b"")
+    assert put("flags/beta", False)[2] == [warning]
+    wait_until(lambda: warning in node.log)
+    assert put("flags/beta", "false") == (True, False, [])

@@ -198,13 +198,20 @@ def archive(kind):
         (gzip.compress(gzip.compress(EXPORT.encode())), "gzip data within another file"),
         (b"\x89PNG\r\n", "binary data; name a file that `export` wrote"),
         ("\x1b[2Jtext", "binary data"),
-        ("error: pod not found\r\nmore", "text that begins with `error: pod not found`; name a file"),
-        ("x" * 5000, f"text that begins with `{'x' * 60}...`; name a file"),
     ],
     ids=lambda value: "",
 )
 def test_other_file_is_named(content, found):
     assert error_for(content).startswith(f"line 1: this is not an export, but {found}")
+
+
+@pytest.mark.parametrize(
+    ("content", "start"),
+    [("error: pod not found\r\nmore", "error: pod not found"), ("x" * 5000, "x" * 60 + "...")],
+    ids=len,
+)
+def test_start_of_other_text_is_quoted(content, start):
+    assert error_for(content) == f"this is not an export, but text that begins with `{start}`"
 
 
 @pytest.mark.slow

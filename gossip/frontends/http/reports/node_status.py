@@ -10,7 +10,9 @@ from gossip.frontends.http.flag_types import MistypedFlags
 from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
-from gossip.frontends.http.seed_drift import SeedDrift
+from gossip.frontends.http.seeds.drift import SeedDrift
+from gossip.frontends.http.seeds.key_names import KeyNames
+from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
@@ -31,6 +33,7 @@ class NodeStatus:
     storage: StoreLayer
     sync: SyncLayer
     keyspace: KeyspaceLayer
+    managed: ManagedKeys
     servers: Mapping[str, Sequence[Listener]]
     streamer: Streamer
     ignored_input: IgnoredInput
@@ -41,7 +44,8 @@ class NodeStatus:
         self.setting_warnings = find_setting_warnings(self.context.settings, self.context.environ)
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
-        self.seed_drift = SeedDrift(self.storage.store, self.context.settings, self.storage.seeds, self._pod_of)
+        self._key_names = KeyNames(self.storage.store, self._pod_of)
+        self.seed_drift = SeedDrift(self.storage.store, self.context.settings, self.managed.file, self._key_names)
         self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
         self.history = ProblemHistory(self.context)
 
@@ -65,7 +69,10 @@ class NodeStatus:
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
             NodeWarning("successor", self._copy_time.warning),
-            NodeWarning("seeds", self.seed_drift.warning),
+            *(
+                NodeWarning("seeds", t)
+                for t in (self.managed.file.error, self.managed.warning, self.seed_drift.warning)
+            ),
             *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
             *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),
         ]
@@ -73,7 +80,8 @@ class NodeStatus:
 
     def notes(self) -> list[NodeWarning]:
         """Returns the remarks for the doctor and the status page that are no problems, or not yet."""
-        return [NodeWarning("seeds", text) for text in (self.seed_drift.note, self.seed_drift.extra_flags_note) if text]
+        notes = self.managed.describe(self._key_names), self.seed_drift.note, self.seed_drift.extra_flags_note
+        return [NodeWarning("seeds", text) for text in notes if text]
 
     def _pod_of(self, node_id: int) -> str:
         is_own = node_id == self.context.node_id
@@ -89,6 +97,7 @@ class NodeStatus:
             "failingPeers": self._list_peers(Health.FAILING),
             "leftPeers": self._list_peers(Health.LEFT),
             "unprotectedLoad": self.keyspace.protection.loads_for_peers(),
+            **self.managed.stats,
         }
 
     def _list_peers(self, health: Health) -> str:

@@ -7,7 +7,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.config.settings import load_settings
-from gossip.frontends.http.seed_drift import SeedDrift
+from gossip.frontends.http.seeds.drift import SeedDrift
+from gossip.frontends.http.seeds.key_names import KeyNames
+from gossip.frontends.http.seeds.mounted import MountedFile
 from tests.support.fakes import exchange_between, make_store
 from tests.unit.frontends.http.api import Api
 
@@ -19,7 +21,8 @@ class Mount:
         self.api, self._path = Api(node_id=0xA1), path
         self.api.store.seed({key.encode(): (value.encode(), b"") for key, value in in_map.items()})
         settings = load_settings({}, {"SEED_FILE": str(path)})
-        self.drift = SeedDrift(self.api.store, settings, [], {0xA1: "shop-1"}.get)
+        self.file = MountedFile(self.api.store, settings, {})
+        self.drift = SeedDrift(self.api.store, settings, self.file, KeyNames(self.api.store, {0xA1: "shop-1"}.get))
         self.change(json.dumps(in_file))
 
     def change(self, text):
@@ -125,9 +128,9 @@ def test_changed_file_that_is_too_large_is_not_compared(tmp_path):
 def test_file_that_has_become_unusable_is_named(tmp_path):
     mount = Mount(tmp_path / "flags.json", {"a": "1"}, {"a": 1})
     mount.change("a: 1")
-    assert "cannot be used: it looks like YAML" in mount.drift.warning
+    assert "cannot be used: it looks like YAML" in mount.file.error
     mount.change('{"a": 1, "expired": {"value": "", "expiry": 1600000000000000}}')
-    assert mount.drift.warning == ""
+    assert (mount.file.error, mount.drift.warning) == ("", "")
 
 
 def test_warning_is_printable_and_shows_no_secret(tmp_path):
@@ -137,7 +140,7 @@ def test_warning_is_printable_and_shows_no_secret(tmp_path):
 
 
 def test_large_file_is_named_in_part_and_compared_less_often(monkeypatch, tmp_path):
-    monkeypatch.setattr("gossip.frontends.http.seed_drift._KEYS_PER_SECOND", 20)
+    monkeypatch.setattr("gossip.frontends.http.seeds.drift._KEYS_PER_SECOND", 20)
     keys = [f"{number:02}" for number in range(25)]
     mount = Mount(tmp_path / "flags.json", {}, dict.fromkeys(keys, "new"))
     mount.api.put("/map/00", b"new")

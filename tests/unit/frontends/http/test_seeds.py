@@ -7,7 +7,7 @@ import pytest
 
 from gossip.config.settings import SettingError, load_settings
 from gossip.frontends.http.ignored_input import IgnoredInput
-from gossip.frontends.http.seeds import read_seeds
+from gossip.frontends.http.seeds.parser import read_seeds
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
@@ -60,7 +60,8 @@ def test_repeated_key_has_its_last_value_and_is_named(tmp_path):
         (b"flags/a: off\n", f"it looks like YAML; write {FORM}"),
         (b"# flags\r\n\r\nflags:\r\n  a: off\r\n", f"it looks like YAML; write {FORM}"),
         (b"---\n- a\n", f"it looks like YAML; write {FORM}"),
-        (b"flags/a=off\n", f"line 1 column 1 (char 0); write {FORM}"),
+        (b"flags/a=off\n", f"it looks like a .env, TOML or properties file; write {FORM}"),
+        (b"flags/a off\n", f"line 1 column 1 (char 0); write {FORM}"),
         (b"", f"it is empty; write {FORM}"),
         (b'["a"]', f"it is no JSON object; write {FORM}"),
         (
@@ -71,7 +72,7 @@ def test_repeated_key_has_its_last_value_and_is_named(tmp_path):
         (b'{"a": [1e999]}', "the value of 'a' has a number that is not finite; put the number in quotes"),
         (rb'{"a": ["\ud800"]}', "the value of 'a' has an unpaired surrogate; for bytes, use base64"),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_error_shows_the_right_form(tmp_path, content, reason):
     with pytest.raises(SettingError) as refused:

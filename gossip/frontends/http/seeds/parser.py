@@ -23,8 +23,10 @@ from gossip.frontends.http.formats.json_input import (
 )
 from gossip.frontends.http.formats.text import to_utf8
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, IgnoredInput, shown
+from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
 from gossip.keyspace.attributes import Item
 from gossip.net.http.response import HttpError
+from gossip.store.keys.flags import FLAG_PREFIX
 
 _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 """The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
@@ -36,8 +38,12 @@ _FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
 
 _FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
-"""Finds the first line that is neither blank nor a comment of YAML."""
-_YAML_LINE = re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)")
+"""Finds the first line that is neither blank nor a comment."""
+_OTHER_FORMATS = (
+    (re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)"), "YAML"),
+    (re.compile(rb"(export\s+)?[\w./-]+\s*=|\[[A-Za-z_][\w.-]*\]\s*$"), "a .env, TOML or properties file"),
+)
+"""Patterns for the first line of a file that is no JSON, and what each indicates."""
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
 
@@ -97,7 +103,7 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
     """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises HttpError."""
     values = _parse_object(text, max_keys)
     del text  # a large file must not stay in memory beside its items
-    are_flat_strings = [isinstance(value, str) for value in values.values()]
+    are_strings = [*map(_says_string, values.values())]
     for key, value in values.items():
         values[key] = _as_entry(key, value)
     try:
@@ -111,10 +117,19 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
     mistyped = (
-        explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_flat_string else "")
-        for (key, item), is_flat_string in zip(items.items(), are_flat_strings, strict=True)
+        explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_string else "")
+        for (key, item), is_string in zip(items.items(), are_strings, strict=True)
     )
+    if lost_prefix := explain_lost_prefix(items, [FLAG_PREFIX]):
+        problems.append(f"the file has no flags, because {lost_prefix}")
     return items, [*problems, *islice(filter(None, mistyped), MAX_WARNINGS)]
+
+
+def _says_string(value: object) -> bool:
+    """Returns whether a key's value in the file is flat and in quotes, or an entry with the `type` string."""
+    if isinstance(value, dict):
+        return any(name.lower() == "type" and str(field).lower() == "string" for name, field in value.items())
+    return isinstance(value, str)
 
 
 def _read_text(path: str, limit: int) -> bytes:
@@ -132,7 +147,8 @@ def _parse_object(text: bytes, max_keys: int) -> _Object:
         values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
     except HttpError as error:
         line = _FIRST_LINE.search(text)
-        reason = "it looks like YAML" if line and _YAML_LINE.match(line[1]) else error
+        formats = (f"it looks like {name}" for pattern, name in _OTHER_FORMATS if line and pattern.match(line[1]))
+        reason = next(formats, error)
         raise HttpError(422, f"{reason}; write {_FORM}") from None
     if not isinstance(values, _Object):
         raise HttpError(422, f"it is no JSON object; write {_FORM}")

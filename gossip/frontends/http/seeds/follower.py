@@ -1,0 +1,97 @@
+"""The thread that makes managed keys follow SEED_FILE, and asks whether peers still have the applied file."""
+
+import logging
+import math
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+
+from gossip.clock import MonotonicSeconds
+from gossip.context import Context
+from gossip.frontends.http.seeds.managed import DIGEST_STATISTIC, ManagedKeys
+from gossip.parsing.address import Address
+from gossip.sync.layer import SyncLayer
+from gossip.threads import Daemon
+
+MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 1.0
+"""The range of the time between two looks at the file. It is random, so that nodes which share a file seldom apply it
+at the same moment, which would show each change twice to watchers."""
+
+GONE_SECONDS = 15.0
+"""For so long, no running pod must have had the applied file before an older one wins. A crashed sidecar is usually
+back sooner."""
+
+ASK_SECONDS = 3.0
+"""Time between two searches for a peer that has the applied file."""
+
+log = logging.getLogger("gossipcar.node")
+
+
+class FileSearch:
+    """Finds out whether a running peer still has one file. A peer that doesn't answer may have it."""
+
+    def __init__(
+        self,
+        digest: str,
+        running_peers: Callable[[], Iterable[Address]],
+        ask_stats: Callable[[Address], Mapping[str, str] | None],
+        now: Callable[[], MonotonicSeconds],
+    ) -> None:
+        self._digest = digest
+        self._running_peers = running_peers
+        self._ask_stats = ask_stats
+        self._now = now
+        self._asked_at: MonotonicSeconds = -math.inf
+        self._seen_at = now()
+        self._holder: Address | None = None
+        """The peer that may have had the file last. It is asked first, so a search usually takes one request."""
+
+    def is_gone(self) -> bool:
+        """Returns whether no running peer has had the file for `GONE_SECONDS`. Blocks."""
+        now = self._now()
+        if now - self._asked_at < ASK_SECONDS:
+            return False
+        self._asked_at = now
+        peers = sorted(self._running_peers(), key=lambda address: address != self._holder)
+        self._holder = next(filter(self._may_have_file, peers), None)
+        if self._holder:
+            self._seen_at = now
+        return now - self._seen_at >= GONE_SECONDS
+
+    def _may_have_file(self, address: Address) -> bool:
+        stats = self._ask_stats(address)
+        return stats is None or stats.get(DIGEST_STATISTIC) == self._digest
+
+
+class SeedFollower(Daemon):
+    """Looks at the file about each second. A node without managed prefixes doesn't start it."""
+
+    def __init__(self, context: Context, managed: ManagedKeys, sync: SyncLayer) -> None:
+        super().__init__("seeds", self._run, threads=context.threads)
+        self._rng = context.rng
+        self._managed = managed
+        self._sync = sync
+        self._new_search = partial(
+            FileSearch,
+            running_peers=lambda: sync.peers.running().values(),
+            ask_stats=partial(sync.client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
+            now=sync.pauses.running_time,
+        )
+        self._searches: dict[str, FileSearch] = {}
+
+    def _run(self) -> None:
+        while not self._stopping.wait(self._rng.uniform(MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS)):
+            try:
+                self.step()
+            except Exception:  # a bug must not end the thread
+                log.exception("applying SEED_FILE failed")
+
+    def step(self) -> None:
+        """Follows the file once, if the node has the current map. Blocks."""
+        before = self._searches
+        self._searches = {each: before.get(each) or self._new_search(each) for each in self._managed.other_files()}
+        gone = {digest for digest, search in self._searches.items() if search.is_gone()}
+        self._sync.pauses.check()  # during a pause, another node may have applied the file, and clients have written
+        if self._sync.bootstrap.reads.is_open:
+            self._managed.follow(gone)
+        else:
+            self._managed.compare()

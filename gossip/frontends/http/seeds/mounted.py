@@ -1,0 +1,122 @@
+"""SEED_FILE as it is now. Kubernetes updates a mounted ConfigMap in running pods, each at its own time."""
+
+import hashlib
+import logging
+import os
+import stat
+import threading
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from gossip.clock import UnixMicros
+from gossip.config.settings import SettingError, Settings
+from gossip.frontends.http.seeds.parser import load_seed_file, without_expired
+from gossip.keyspace.attributes import Item
+from gossip.store.entries.entry import Entry
+from gossip.store.layer import to_seeds
+from gossip.store.store import Store
+
+MAX_REREAD_BYTES = 2 * 2**20
+"""A larger file is not read again, because parsing it beside a full map could exceed the memory limit of all pods."""
+
+_TOO_LARGE = "the changed SEED_FILE has over 2 MiB, so only a pod that starts with it applies it: restart the pods"
+
+Seed = Entry | Item
+
+log = logging.getLogger("gossipcar.node")
+
+
+def essence(seed: Seed) -> tuple[bytes | None, UnixMicros, bytes]:
+    """Returns all that a seed file can say about a value."""
+    return seed.value, seed.expires_at, seed.content_type
+
+
+@dataclass(frozen=True)
+class Content:
+    """One usable version of the file."""
+
+    seeds: Mapping[bytes, Seed]
+    written_at: UnixMicros
+    """When it reached this pod: usually the file's modification time."""
+
+    @cached_property
+    def digest(self) -> str:
+        """Identifies the keys and values, whatever their order and the file's format."""
+        hashed = hashlib.sha256()
+        for key in sorted(self.seeds):
+            hashed.update(repr((key, *essence(self.seeds[key]))).encode())
+        return hashed.hexdigest()[:32]
+
+
+class _Stat(NamedTuple):
+    """The attributes of a file that change with its content."""
+
+    inode: int
+    modified_at_ns: int
+    size: int
+
+
+_MISSING = _Stat(0, 0, -1)
+
+
+class MountedFile:
+    """The latest usable content of SEED_FILE, and why the file has no newer one. Safe to use from any thread."""
+
+    def __init__(self, store: Store, settings: Settings, seeds: Mapping[bytes, Seed]) -> None:
+        """`seeds` are those that the node has started with."""
+        self._store = store
+        self._settings = settings
+        self._start_keys = store.tombstones.seeded_keys
+        self._stat: _Stat | None = None
+        self._looked_at: UnixMicros = 0
+        self._lock = threading.Lock()
+        self.read_at: UnixMicros = store.clock.wall()
+        self.content = Content(seeds, self.read_at)
+        self.error = ""
+        """A sentence that says why the changed file can't be used; or empty."""
+        self.is_too_large = False
+        """Whether the file has changed, and exceeds `MAX_REREAD_BYTES`."""
+
+    def reread(self) -> None:
+        """Reads the file if it has changed, and logs if it can't be used."""
+        with self._lock:
+            previous_look, self._looked_at = self._looked_at, self._store.clock.wall()
+            found = _stat_of(self._settings.seed_file)
+            if found is None or found == self._stat or (found is _MISSING and not self._settings.managed_prefixes):
+                return
+            is_change, self._stat, self.read_at = self._stat is not None, found, self._store.clock.wall()
+            # A file that is moved into place keeps its old time, although it has come since the previous look.
+            written_at = min(max(found.modified_at_ns // 1000, previous_look), self.read_at)
+            self.is_too_large = is_change and found.size > MAX_REREAD_BYTES
+            if found.size <= MAX_REREAD_BYTES:
+                self.error = self._load(written_at)
+            elif is_change:
+                self.error = _TOO_LARGE if self._settings.managed_prefixes else ""
+            else:
+                self.content = Content(self.content.seeds, written_at)
+            if self.error:
+                log.warning("changed files cannot be used", extra={"problem": self.error})
+
+    def _load(self, written_at: UnixMicros) -> str:
+        """Replaces the content. Returns why it can't; empty if it has."""
+        try:
+            seeds = load_seed_file(self._settings)[0]
+            to_seeds(without_expired(seeds), self._settings)
+        except SettingError as error:
+            effect = "no node can start with it, and a repair may take two minutes to reach this pod"
+            return f"the changed {error}; {effect}"
+        # New pods start with this file, and this node adds its own seeds again after each copy of the map.
+        self._store.tombstones.set_seeded_keys({*self._start_keys, *seeds})
+        self.content = Content(seeds, written_at)
+        return ""
+
+
+def _stat_of(path: str) -> _Stat | None:
+    """Returns None for a file that is not regular, such as a pipe, which can be read only once."""
+    try:
+        status = os.stat(path)
+    except OSError:
+        return _MISSING
+    return _Stat(status.st_ino, status.st_mtime_ns, status.st_size) if stat.S_ISREG(status.st_mode) else None

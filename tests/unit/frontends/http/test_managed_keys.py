@@ -1,0 +1,318 @@
+"""The keys under MANAGED_PREFIXES follow SEED_FILE: of the files that running pods have, the newest wins."""
+
+import itertools
+import json
+import os
+import random
+
+import pytest
+
+from gossip.clock import MICROS
+from gossip.frontends.http.seeds.follower import FileSearch
+from gossip.store.table import StoreLimits
+from tests.support.fakes import FakeMonotonicClock, exchange_between
+from tests.unit.frontends.http.api import Api
+
+A = {"flags/beta": "on", "flags/limit": "low", "flags/old": "on"}
+B = {"flags/beta": "off", "flags/limit": "low", "flags/new": "on"}
+C = {"flags/limit": "high"}
+
+
+class Pod:
+    """A node with its own mount. It starts without peers, and gets their entries by `Cluster.sync`."""
+
+    def __init__(self, cluster, number, flags, prefixes, limits):
+        self._cluster, self.path = cluster, cluster.folder / f"{number}.json"
+        self.mount(flags)
+        self.api = Api(node_id=number, limits=limits, seed_file=str(self.path), managed_prefixes=prefixes)
+        self.store, self.managed = self.api.store, self.api.node.managed
+
+    def mount(self, flags, age=0):
+        """Replaces the file as a kubelet does, a second later."""
+        self._cluster.wait(1)
+        new = self.path.with_suffix(".new")
+        new.write_text(flags if isinstance(flags, str) else json.dumps(flags))
+        os.utime(new, ns=(0, (self._cluster.now - age * MICROS) * 1000))
+        new.replace(self.path)
+
+    @property
+    def flags(self):
+        return {
+            key.decode(): value.decode() for key, value in self.api.values().items() if value and key[:6] == b"flags/"
+        }
+
+    def report(self, kind):
+        return [each.text for each in getattr(self.api.status, kind)() if each.subject == "seeds"]
+
+
+class Cluster:
+    def __init__(self, folder):
+        self.folder, self.pods, self.now = folder, [], Api().wall.now - 100 * MICROS
+        self._numbers = itertools.count(1)
+
+    def start(self, flags, prefixes=("flags/",), limits=None):
+        """Returns a pod that has started alone, at the time at which the clock of each `Api` starts."""
+        pod = Pod(self, next(self._numbers), flags, prefixes, limits)
+        self.pods.append(pod)
+        self.now = max(self.now, pod.api.wall.now)
+        self.wait(1)
+        return pod
+
+    def wait(self, seconds):
+        self.now += seconds * MICROS
+        for pod in self.pods:
+            pod.api.wall.now = self.now
+
+    def step(self, pods=None):
+        """Lets each of the pods look at its file, and then sync with the others."""
+        pods = pods or self.pods
+        for pod in pods:
+            self.wait(1)
+            running = {each.managed.stats["seedFile"] for each in self.pods}
+            pod.managed.follow(gone=pod.managed.other_files() - running)
+            self.sync(pods)
+
+    def sync(self, pods):
+        for one, other in itertools.combinations(pods, 2):
+            exchange_between(one.store, other.store)
+
+    @property
+    def flags(self):
+        assert len({pod.store.fingerprint() for pod in self.pods}) == 1
+        return self.pods[0].flags
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    return Cluster(tmp_path)
+
+
+@pytest.fixture
+def three(cluster):
+    pods = [cluster.start(A) for _ in range(3)]
+    cluster.step()
+    return pods
+
+
+def test_only_the_keys_that_differ_are_written_and_then_nothing(cluster, three):
+    three[0].api.put("/map/session", b"ann")
+    cluster.step()
+    changed = []
+    three[2].store.on_change(lambda key, old, new: changed.append(key))
+    for pod in three:
+        pod.mount(B)
+        cluster.step()
+        assert cluster.flags == B
+    assert sorted(changed) == [b"\0applied/flags/", b"flags/beta", b"flags/new", b"flags/old"]
+    assert three[1].api.values()[b"session"] == b"ann"
+
+
+def test_clients_see_no_receipt(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    api = three[1].api
+    assert json.loads(b"".join(api.get("/keys").body))["keys"] == [*B]
+    assert [json.loads(line)["key"] for line in b"".join(api.post("/export", b"").body).splitlines()] == [*B]
+    assert three[1].store.key_count == 3
+
+
+def test_lagging_mounts_undo_neither_the_file_nor_a_later_put(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    three[1].api.put("/map/flags/limit", b"5")
+    three[2].api.delete("/map/flags/new")
+    for pod in (*three, *three):
+        cluster.wait(60)
+        cluster.step()
+        assert cluster.flags == {"flags/beta": "off", "flags/limit": "5"}
+        pod.mount(json.dumps(dict(reversed(B.items())), indent=2))
+    three[1].mount(B | {"greeting": "hello"})
+    cluster.step()
+    assert cluster.flags == B
+
+
+def test_rollback_reaches_pods_that_never_had_the_newer_file(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    three[0].mount(A)
+    cluster.step()
+    assert cluster.flags == A
+
+
+def test_file_goes_with_the_last_pod_that_has_it(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    cluster.pods.remove(three[0])
+    cluster.step()
+    assert cluster.flags == A
+
+
+def test_file_that_is_moved_into_place_counts_despite_its_old_time(cluster, three):
+    three[0].mount(B, age=3600)
+    cluster.step()
+    cluster.step()
+    assert cluster.flags == B
+
+
+def test_files_that_both_sides_of_a_partition_apply_end_as_the_newest(cluster, three):
+    three[0].mount(B)
+    three[1].mount(A | C)
+    cluster.step([three[1]])
+    cluster.step([three[0]])
+    for _ in range(2):
+        cluster.step()
+    assert cluster.flags == A | C
+
+
+def test_pod_that_has_started_without_the_map_undoes_no_put(cluster, three):
+    for pod in three:
+        pod.mount(B)
+    cluster.step()
+    three[0].api.put("/map/flags/beta", b"kill")
+    cluster.step()
+    cluster.start(B)
+    for _ in range(2):
+        cluster.step()
+    assert cluster.flags == B | {"flags/beta": "kill"}
+
+
+def test_put_lasts_although_the_file_was_applied_by_a_clock_that_was_ahead(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    store, key = three[0].store, b"\0applied/flags/"
+    receipt = json.loads(store.get_stored(key).value) | {"applied_at": cluster.now + 7200 * MICROS}
+    with store.lock:  # as the repair of that clock leaves it
+        store.write_internal(key, json.dumps(receipt).encode(), b"")
+    three[0].api.put("/map/flags/beta", b"kill")
+    cluster.step()
+    assert cluster.flags["flags/beta"] == "kill"
+
+
+def test_counters_ttls_and_expired_flags_follow_too(cluster):
+    pod = cluster.start(A)
+    pod.api.post("/map?k=flags/hits&add=5", b"")
+    pod.api.put("/map/flags/limit?ttl=60", b"low")
+    pod.mount(A | {"flags/old": {"value": "on", "expiry": 1_600_000_000_000_000}})
+    cluster.step()
+    cluster.wait(120)
+    assert (pod.flags, pod.api.get("/map/flags/hits").status) == ({"flags/beta": "on", "flags/limit": "low"}, 404)
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ('{"flags/beta": ', "this is not valid JSON"),
+        ("", "it is empty"),
+        (None, "No such file or directory"),
+        ("{}" + " " * 2**21, "has over 2 MiB"),
+        (json.dumps({f"flags/{number}": "x" * 999 for number in range(200)}), "does not fit into MAX_STORE_BYTES"),
+        ('{"beta": true, "new": false}', "its keys lack flags/; write 'flags/beta' in place of 'beta'"),
+        ('{"config/a": 1, "limit": 20}', "its keys lack flags/; write 'flags/limit' in place of 'limit'"),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_unusable_file_changes_nothing_and_is_named_once(cluster, caplog, text, cause):
+    pod = cluster.start(A, limits=StoreLimits(store_bytes=100_000, value_bytes=1000))
+    pod.path.unlink() if text is None else pod.mount(text)
+    cluster.step()
+    cluster.step()
+    (warning,) = pod.report("warnings")
+    assert (pod.flags, cause in warning, [record.problem for record in caplog.records]) == (A, True, [warning])
+    pod.mount(B)
+    cluster.step()
+    assert (pod.flags, pod.report("warnings")) == (B, [])
+
+
+@pytest.mark.parametrize("file", [{}, {"config/greeting": "Hello"}, {"greeting": "Hello"}, {"config/on": True}])
+def test_last_flag_can_be_removed(cluster, file):
+    pod = cluster.start(A)
+    pod.mount(file)
+    cluster.step()
+    assert (pod.flags, pod.report("warnings")) == ({}, [])
+
+
+def test_full_map_takes_what_fits_names_the_rest_and_gets_it_later(cluster):
+    pod = cluster.start(A, limits=StoreLimits(store_bytes=100_000, value_bytes=100_000))
+    size = 100_000 - pod.store.total_bytes - len("filler")
+    assert pod.api.put("/map?k=filler", bytes(size)).status == 201
+    pod.mount(A | {"flags/beta": "false", "flags/large": "x" * 5000})
+    cluster.step()
+    fingerprint = pod.store.fingerprint()
+    cluster.step()
+    assert (pod.flags, pod.store.fingerprint()) == (A | {"flags/beta": "false"}, fingerprint)
+    assert pod.report("warnings")[0].startswith("the map is too full for SEED_FILE's values of 'flags/large'; ")
+    pod.api.delete("/map/filler")
+    cluster.step()
+    assert (pod.flags["flags/large"], pod.report("warnings")) == ("x" * 5000, [])
+
+
+def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
+    pod, lagging = (cluster.start(A, ("config/", "flags/", "flags/b")) for _ in range(2))
+    pod.mount(B)
+    cluster.step()
+    pod.api.put("/map/flags/beta", b"s3cret")
+    pod.api.put("/map/flags/extra", b"on")
+    cluster.wait(600)
+    cluster.step()
+    for each in (pod, lagging):
+        each.api.status.tick()
+    file = "SEED_FILE, version 35f30739, which 'pod-1' applied at 2023-11-14T22:13:25Z"
+    by_hand = "(written by 'pod-1' at 2023-11-14T22:13:26Z)"
+    assert pod.report("notes") == [
+        f"the keys under config/ and flags/ follow this pod's {file}; changed by hand: 'flags/beta' {by_hand}, "
+        f"'flags/extra' {by_hand}"
+    ]
+    assert lagging.report("notes") == [f"the keys under config/ and flags/ follow another pod's {file}"]
+    assert pod.report("warnings") == lagging.report("warnings") == []
+
+
+def test_keys_outside_the_prefixes_stay_initial_values(cluster):
+    pod = cluster.start(A | {"greeting": "hello"})
+    pod.mount(B | {"greeting": "ahoy"})
+    cluster.step()
+    pod.api.status.tick()
+    assert pod.api.values()[b"greeting"] == b"hello"
+    assert pod.report("warnings")[0].startswith("SEED_FILE differs from the map for 'greeting' (from another version")
+
+
+def test_work_does_not_grow_with_the_map(cluster, monkeypatch):
+    pod = cluster.start(A)
+    pod.store.put_all({b"session/%d" % number: (b"ann", b"") for number in range(2000)})
+    read, find = [], pod.store.table.find
+    monkeypatch.setattr(pod.store.table, "find", lambda key: read.append(key) or find(key))
+    for walk in ("items", "keys_in", "keys_with_value"):
+        monkeypatch.setattr(pod.store.table, walk, None)
+    pod.mount(B)
+    pod.managed.follow()
+    assert {*read} == {b"\0applied/flags/", *(key.encode() for key in A | B)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(40))
+def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, three, seed):
+    rng, source = random.Random(seed), A
+    for _ in range(12):
+        if rng.random() < 0.4:
+            source = {f"flags/{name}": rng.choice("xy") for name in rng.sample("abcd", rng.randint(0, 4))}
+        rng.choice(three).mount(source)
+        cluster.step(rng.sample(three, rng.randint(1, 3)))
+    for pod in three:
+        pod.mount(source)
+        cluster.step(rng.sample(three, rng.randint(1, 3)))
+    for _ in range(3):
+        cluster.step()
+    assert cluster.flags == source
+
+
+@pytest.mark.parametrize(
+    ("answer", "is_gone"), [({"seedFile": "b"}, False), (None, False), ({"seedFile": "a"}, True), ({}, True)]
+)
+def test_file_is_gone_after_15_seconds_in_which_each_running_peer_has_denied_it(answer, is_gone):
+    clock, asked = FakeMonotonicClock(), []
+    search = FileSearch("b", lambda: [1, 2], lambda peer: asked.append(peer) or {1: {}, 2: answer}[peer], clock)
+    verdicts = []
+    for _ in range(16):
+        verdicts.append(search.is_gone())
+        clock.now += 1
+    assert verdicts == [False] * 15 + [is_gone]
+    assert asked == ([1, 2] * 6 if is_gone else [1] + [2] * 6)
