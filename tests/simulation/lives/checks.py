@@ -17,8 +17,6 @@ from tests.simulation.lives.excuses import Excuse
 
 OVERLOOKED_SYNCS = 2
 """A node doesn't see the end of a sync whose last differences a push has just removed."""
-LOOKUP_LAG_SECONDS = 2
-"""A new node looks the ready list up more often than this."""
 
 
 class Violation(BaseException):
@@ -88,13 +86,12 @@ def _latest(one, other):
 class Checks:
     """Watches the sidecars of the Deployment, and raises `Violation`."""
 
-    def __init__(self, timeline, network, settings, dns_seconds, excuse, on_risk):
+    def __init__(self, timeline, network, settings, excuse, on_risk):
         """`excuse` gets each `Excuse` that is used, and `on_risk` each verdict, copy or handover with its sidecars."""
         self.maps = []
         """The keys of each map that was founded."""
         self._timeline, self._network = timeline, network
         self._excuse, self._on_risk = excuse, on_risk
-        self._list_lag = dns_seconds + LOOKUP_LAG_SECONDS
         self._truths = {}
         self._wrong_clock_until = -math.inf
         is_small = settings.max_store_bytes < 2**20
@@ -334,7 +331,7 @@ class Checks:
 
     def _answers(self, holder, sidecar):
         """Returns whether nothing has hidden `holder` from a new sidecar: Keep the map, "When all peers look dead"."""
-        if sidecar.settings.ready_dns_name and holder.pod.listed_since < self._timeline.now - self._list_lag:
+        if sidecar.settings.ready_dns_name and holder.pod.known_ready_from < self._timeline.now:
             return True
         listed, name = sidecar.listed_pods, sidecar.settings.cluster_name
         asked = (other for _, one, other in self._requests if one is sidecar and other.settings.cluster_name == name)

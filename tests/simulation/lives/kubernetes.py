@@ -13,6 +13,8 @@ from tests.simulation.lives.sidecar import Sidecar
 GRACE_PERIOD_SECONDS = 30
 UNREADY_AFTER_SECONDS = 60
 """How long Kubernetes keeps the pods of a silent machine in the ready list."""
+LOOKUP_LAG_SECONDS = 2
+"""A new node looks the ready list up more often than this."""
 _SUFFIXES = "bcdfghjklmnpqrstvwxz"
 """The letters of a pod's random suffix."""
 
@@ -33,8 +35,8 @@ class Pod:
     restarts: int = 0
     is_ready: bool = False
     """Whether the sidecar has passed its startup probe, so that the application runs."""
-    listed_since: float = math.inf
-    """Since when the Service of the ready pods has listed it; infinite while it doesn't."""
+    known_ready_from: float = math.inf
+    """From when each new node has it in its ready list, despite the cache; infinite while it is not listed."""
     reported_at: float = 0
     """When its kubelet last reached the control plane."""
     is_job: bool = False
@@ -76,6 +78,7 @@ class Deployment:
         self._note, self._on_start, self._on_exit = note, on_start, on_exit
         self._replica_sets = Counter()
         self._numbers = count(1)
+        self._dns_seconds = dns_seconds
         self._peers_service = CachedService(timeline, dns_seconds, lambda: self.pods)
         self._ready_service = CachedService(timeline, dns_seconds, self._listed_as_ready)
         self.has_closed_port = False
@@ -125,16 +128,17 @@ class Deployment:
             pod.closed_until = math.inf
 
     def _listed_as_ready(self):
-        return [pod for pod in self.pods if pod.listed_since < math.inf]
+        return [pod for pod in self.pods if pod.known_ready_from < math.inf]
 
     def _report_status(self, pod):
         """Updates the ready list. A machine that is paused, or cut off from DNS, can't report its pods' status."""
         now, is_listed = self._timeline.now, pod.is_ready
         if pod.machine.is_paused or not pod.machine.reaches_dns:
-            is_listed = pod.listed_since < math.inf and now < pod.reported_at + UNREADY_AFTER_SECONDS
+            is_listed = pod.known_ready_from < math.inf and now < pod.reported_at + UNREADY_AFTER_SECONDS
         else:
             pod.reported_at = now
-        pod.listed_since = min(pod.listed_since, now) if is_listed and not pod.is_terminating else math.inf
+        known_from = min(pod.known_ready_from, now + self._dns_seconds + LOOKUP_LAG_SECONDS)
+        pod.known_ready_from = known_from if is_listed and not pod.is_terminating else math.inf
 
     def _reconcile(self):
         self._timeline.call_later(1, self._reconcile)

@@ -54,11 +54,9 @@ class Life(logging.Handler):
         )
         self._timeline = timeline = Timeline()
         self._network = network = Network(timeline)
-        session_seconds = settings.tombstone_ttl * rng.choice([0.7, 1, 5])
-        replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
-        self._dns_seconds = dns_seconds
-        self._checks = checks = Checks(timeline, network, settings, dns_seconds, self._excuse, self._maybe_kill)
+        self._checks = checks = Checks(timeline, network, settings, self._excuse, self._maybe_kill)
         self._survival = survival = Survival(timeline, self._excuse)
+        session_seconds = settings.tombstone_ttl * rng.choice([0.7, 1, 5])
         self._application = Application(
             rng, checks, survival, network.machines, self._note, session_seconds, has_sticky_users=self._has_long_faults
         )
@@ -67,6 +65,8 @@ class Life(logging.Handler):
         self._is_recovering = False
         self._logged_faults = set()
         """The history has each fault of a sidecar once between two events."""
+        replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
+        self._dns_seconds = dns_seconds
         if self._has_long_faults:
             replicas = rng.choice([2, replicas + 2])
         described = " ".join(f"{name}={value}" for name, value in choices.items())
