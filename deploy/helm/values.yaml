@@ -31,7 +31,12 @@ cachePrefixes: []
 # A JSON file in your chart with the map's initial values, such as flags.json. Include `gossipcar.seedConfigMap` once.
 seedFile: ""
 
-# A prefix such as flags/, or a list of them. `gossipcar.seedHook` deletes the keys under it that the seed file lacks.
+# Prefixes whose keys follow the seed file, each in quotes: ["flags/"]. When the file changes, the nodes write its keys
+# under these, and delete the others. `gossipcar.seedHook` then renders nothing.
+managedPrefixes: []
+
+# For charts with the seed hook: a prefix such as flags/, or a list of them. The hook deletes the keys under it that the
+# seed file lacks.
 seedPrune: null
 
 # Further fields for the pod of `gossipcar.seedHook`, such as `imagePullSecrets`, or `volumes` for `volumeMounts`.

@@ -1,5 +1,5 @@
 image: registry.example.com/greeter:1.0.0
-imagePullSecrets: [] # such as [{name: registry}]; repeat them in gossipcar.seedHookPodSpec.imagePullSecrets
+imagePullSecrets: [] # such as [{name: registry}]
 replicas: 3
 resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 256Mi}}
 env: # put numbers in quotes
@@ -14,7 +14,7 @@ gossipcar: # deploy/helm/values.yaml lists all values
   mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes
   # cachePrefixes: ["db1:", "cache/"] # set it if a cache shares the map with sessions; keep the quotes
   seedFile: flags.json
-  seedPrune: [config/, flags/] # an upgrade deletes the keys under these prefixes that the file lacks
+  managedPrefixes: ["config/", "flags/"] # these keys follow the file, so a change deletes those that it lacks
   env:
     CLIENT_PORT: 80 # change it, say to 8080, if your application has port 80
     # REDIS_PORT: 6379 # for Redis clients

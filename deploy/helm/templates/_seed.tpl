@@ -6,6 +6,10 @@
   {{- $advice := "name a file in your chart's folder, outside templates/, such as flags.json" -}}
   {{- fail (printf "gossipcar.seedFile=%v is missing or empty: %s" . $advice) -}}
 {{- end -}}
+{{- /* JSON replaces the bytes that are no UTF-8. In the ConfigMap, they would become other characters. */ -}}
+{{- if ne $text (dict "text" $text | toJson | fromJson).text -}}
+  {{- fail (printf "gossipcar.seedFile=%s cannot be used: it has another encoding; save it as UTF-8" .) -}}
+{{- end -}}
 {{- /* A changed ConfigMap starts no rollout, so a syntax error would show only when a node fails to start. */ -}}
 {{- $parsed := printf `{"seeds": %s}` $text | fromJson -}}
 {{- if not (kindIs "map" $parsed.seeds) -}}

@@ -1,6 +1,10 @@
-{{/* A Job that imports the seed file after each upgrade and rollback. Empty without the value `seedFile`. */}}
+{{/*
+A Job that imports the seed file after each upgrade and rollback. Empty without the value `seedFile`, and with managed
+prefixes, for which the nodes apply the file themselves.
+*/}}
 {{- define "gossipcar.seedHook" -}}
-{{- if and .Values.gossipcar.seedFile (include "gossipcar.hasSharedObjects" .) -}}
+{{- $isManaged := or .Values.gossipcar.managedPrefixes (.Values.gossipcar.env | default dict).MANAGED_PREFIXES -}}
+{{- if and .Values.gossipcar.seedFile (not $isManaged) (include "gossipcar.hasSharedObjects" .) -}}
 {{- $values := .Values.gossipcar -}}
 {{- /* Only the importer uses this node's client port, so it needs neither a token nor the right to open port 80. */ -}}
 {{- $port := "46749" -}}

@@ -1,4 +1,4 @@
-{{/* The node's settings that the values `mapSize`, `cachePrefixes` and `seedFile` stand for, as JSON. */}}
+{{/* The node's settings that the values `mapSize`, `seedFile` and the two lists of prefixes stand for, as JSON. */}}
 {{- define "gossipcar.derivedSettings" -}}
 {{- $env := .Values.gossipcar.env | default dict -}}
 {{- $conflict := "gossipcar.%s and gossipcar.env.%s are both set: remove one" -}}
@@ -13,6 +13,16 @@
 {{- with .Values.gossipcar.cachePrefixes -}}
   {{- if $env.CACHE_PREFIXES }}{{ fail (printf $conflict "cachePrefixes" "CACHE_PREFIXES") }}{{ end -}}
   {{- $_ := set $settings "CACHE_PREFIXES" (include "gossipcar.joinPrefixes" .) -}}
+{{- end -}}
+{{- with .Values.gossipcar.managedPrefixes -}}
+  {{- if $env.MANAGED_PREFIXES }}{{ fail (printf $conflict "managedPrefixes" "MANAGED_PREFIXES") }}{{ end -}}
+  {{- $prefixes := kindIs "slice" . | ternary . (list .) -}}
+  {{- range $prefixes -}}
+    {{- if or (not (kindIs "string" .)) (regexMatch `^$|\*` (toString .)) -}}
+      {{- fail (printf `gossipcar.managedPrefixes has %s: give prefixes in quotes, such as ["flags/"]` (toJson .)) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $_ := set $settings "MANAGED_PREFIXES" (join "," $prefixes) -}}
 {{- end -}}
 {{- if .Values.gossipcar.seedFile -}}
   {{- if $env.SEED_FILE }}{{ fail (printf $conflict "seedFile" "SEED_FILE") }}{{ end -}}

@@ -27,9 +27,9 @@ same list. They don't fail the render, because a chart that has one may be runni
 */}}
 {{- define "gossipcar.unknownValues" -}}
 {{- $known := list
-  "image" "serviceName" "readyService" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile" "seedPrune"
-  "seedHookPodSpec" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env" "volumeMounts" "resources"
-  "securityContext"
+  "image" "serviceName" "readyService" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile"
+  "managedPrefixes" "seedPrune" "seedHookPodSpec" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env"
+  "volumeMounts" "resources" "securityContext"
 -}}
 {{- /* Helm adds `global`. `enabled` is the usual condition, also in a parent chart, whose conditions are hidden here. */ -}}
 {{- $known = concat $known (list "global" "enabled") -}}

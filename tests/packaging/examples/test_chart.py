@@ -9,7 +9,6 @@ from gossip import __version__
 from tests.packaging.manifests.documented import (
     EXAMPLE_CHART,
     HELM,
-    HELM_HOOK,
     HELM_LIBRARY_UPDATE,
     HELM_PROOF,
     HELM_SETUP,
@@ -46,7 +45,8 @@ def test_copy_is_valid_and_uses_the_images_and_the_secret_of_the_six_commands(co
     assert pod["volumes"][0]["secret"] == {"secretName": create_secret[4]}
     environ = {variable["name"]: variable.get("value") for variable in sidecar["env"]}
     assert (environ["MAX_STORE_BYTES"], environ.get("UNKNOWN_CHART_VALUES")) == ("4194304", None)
-    assert pod_of("Job", documents)["containers"][0]["args"][4:] == ["--prune=config/", "--prune=flags/"]
+    assert environ["MANAGED_PREFIXES"] == "config/,flags/"
+    assert "Job" not in [document["kind"] for document in documents]
 
 
 def test_values_reach_the_application(copy):
@@ -59,9 +59,8 @@ def test_values_reach_the_application(copy):
     assert (environ["GOSSIPCAR_URL"], environ["WORKERS"]) == ("http://localhost:8080", "4")
 
 
-def test_flags_are_a_valid_seed_file_with_the_manuals_hook():
-    assert run(["import", "--check", f"{EXAMPLE_CHART}/flags.json"], {})[0] == 0
-    assert HELM_HOOK.splitlines()[1:] == (EXAMPLE_CHART / "templates" / "flags.yaml").read_text().splitlines()
+def test_flags_are_a_valid_seed_file():
+    assert run(["import", "--check", f"{EXAMPLE_CHART}/flags.json", "--prune=flags/"], {})[0] == 0
 
 
 def test_chart_has_the_usual_labels_and_probes_over_http_and_names_its_kubernetes(copy):

@@ -33,7 +33,10 @@ KUSTOMIZATION, DEPLOYMENT = _blocks("yaml", KUSTOMIZE_PAGE)
 HELM_SETUP, HELM_PROOF = (commands(HELM_PAGE, word) for word in ("helm install", "doctor"))
 HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
 HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
-HELM_SEED, HELM_HOOK, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
+HELM_SEED, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
+HELM_HOOK = '{{ include "gossipcar.seedHook" . }}\n'
+HOOK_VALUES = HELM_SEED.replace("managedPrefixes", "seedPrune")
+"""The template and the values of a chart that has the seed hook."""
 (HELM_FLAGS,) = _blocks("json", FLAGS_PAGE)
 BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = _blocks("yaml", text_of("use/sessions-and-cache"))
 POLICIES = _blocks("yaml", text_of("install/platforms#network-policies"))
@@ -51,10 +54,10 @@ GREETER = commands(EXAMPLES.read_text(), "greeter.yaml")
 HELM_TEMPLATE = "---\n".join(
     (EXAMPLE_CHART / "templates" / name).read_text() for name in ("deployment.yaml", "gossipcar.yaml")
 )
-"""The example chart's templates, without the hook and the application's Service."""
+"""The example chart's templates, without the application's Service."""
 
 _SESSION_VALUES = (EXAMPLE_CHART / "values.yaml").read_text().replace(" 4Mi", " 64Mi").replace("# REDIS_", "REDIS_")
-HELM_VALUES = re.sub(r"  seed.*\n", "", _SESSION_VALUES)
+HELM_VALUES = re.sub(r"  (seed|managed).*\n", "", _SESSION_VALUES)
 """The example chart's values, changed for sessions as their comments say, and without flags."""
 
 

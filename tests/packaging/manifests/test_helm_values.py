@@ -20,6 +20,7 @@ from tests.packaging.manifests.documented import (
     HELM_SEED,
     HELM_TEMPLATE,
     HELM_VALUES,
+    HOOK_VALUES,
     write_chart,
 )
 from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse, schema_errors
@@ -119,6 +120,10 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
         ("mapSize: 1Gi, env: {MAX_STORE_BYTES: 64Mi}", "mapSize and gossipcar.env.MAX_STORE_BYTES are both set"),
         ("cachePrefixes: [db1: ]", 'has {"db1":null}, which is no string: put each prefix in quotes'),
         ("cachePrefixes: [a], env: {CACHE_PREFIXES: b}", "gossipcar.env.CACHE_PREFIXES are both set"),
+        ("managedPrefixes: [db1: ]", 'managedPrefixes has {"db1":null}: give prefixes in quotes'),
+        ("managedPrefixes: [flags/*]", 'managedPrefixes has "flags/*"'),
+        ("managedPrefixes: [a], env: {MANAGED_PREFIXES: b}", "gossipcar.env.MANAGED_PREFIXES are both set"),
+        ("seedFile: cp1252.json", "seedFile=cp1252.json cannot be used: it has another encoding; save it as UTF-8"),
         ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),
         ("seedFile: flags.json", "seedFile=flags.json cannot be used: invalid character '}'"),
         ("seedFile: nested.json", '"flags" is an object without a string as its "value"'),
@@ -127,12 +132,13 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
 )
 def test_mistake_in_the_values_is_named(tmp_path, values, message):
     (tmp_path / "flags.json").write_text('{"a": 1,}')
+    (tmp_path / "cp1252.json").write_text('{"config/price": "5 €"}', encoding="cp1252")
     (tmp_path / "nested.json").write_text('{"a": {"Value": "1"}, "b": {"base64": ""}, "flags": {"pay": false}}')
     with pytest.raises(AssertionError, match=re.escape(message)):
         helm("template", write_chart(tmp_path, values=f"gossipcar: {{{values}}}"))
 
 
-@pytest.mark.parametrize("text", [HELM_FLAGS, '\ufeff {\r\n\t"Error": 1.10, "é😀": "{{ a }}\\n"}'])
+@pytest.mark.parametrize("text", [HELM_FLAGS, '\ufeff {\r\n\t"Error": 1.10, "é😀\ufffd<": "{{ a }}\\n\\ufffd"}'])
 def test_seed_file_is_mounted_as_written(tmp_path, text):
     (tmp_path / "flags.json").write_bytes(text.encode())
     chart = write_chart(tmp_path, values=HELM_VALUES + HELM_SEED)
@@ -175,13 +181,30 @@ def test_seed_hook_prunes_the_prefixes_of_its_value(tmp_path):
             options(value)
 
 
+@pytest.mark.parametrize(
+    ("value", "setting"),
+    [
+        ('managedPrefixes: ["a/", "db1:"]', "a/,db1:"),
+        ("managedPrefixes: a/", "a/"),
+        ("env: {MANAGED_PREFIXES: a/}", "a/"),
+    ],
+)
+def test_managed_prefixes_reach_the_node_and_replace_the_hook(tmp_path, value, setting):
+    (tmp_path / "flags.json").write_text(HELM_FLAGS)
+    values = f"gossipcar: {{seedFile: flags.json, seedPrune: a/, {value}}}"
+    manifest = Manifest(parse(helm("template", write_chart(tmp_path, f"{HELM_TEMPLATE}---\n{HELM_HOOK}", values))))
+    assert manifest.environ["MANAGED_PREFIXES"] == setting
+    assert "Job" not in [document["kind"] for document in manifest.documents]
+
+
 def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
     values = "gossipcar: {seedFile: ./flags.json, secretName: '', volumeMounts: [{name: token, mountPath: /token}]}"
+    values = values.replace("secretName", "managedPrefixes: a/, secretName")
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", "gossipcar.hookSidecar"), values)
     manifest = Manifest(parse(helm("template", chart)))
     assert manifest.node["volumeMounts"] == [{"name": "token", "mountPath": "/token"}]
-    assert "SEED_FILE" not in manifest.environ
+    assert not {"SEED_FILE", "MANAGED_PREFIXES"} & manifest.environ.keys()
 
 
 def test_unknown_values_have_no_effect_and_the_node_names_them(tmp_path):
@@ -278,7 +301,7 @@ def test_seed_hook_waits_for_a_successor_like_the_install(env, pod_spec, expecte
 
 def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HELM_SEED)
+    chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HOOK_VALUES)
     whole = parse(helm("template", chart))
     assert len(whole) == 8
     alone = parse(helm("template", chart, "--set=gossipcar.sharedObjects=false"))

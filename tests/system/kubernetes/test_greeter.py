@@ -64,6 +64,8 @@ def test_chart_ships_a_changed_flag_and_drops_no_request_in_rollouts(tmp_path):
         edit(chart / "flags.json", "Hello", "Ahoy")
         assert application.shell("\n".join(HELM_PROOF), tmp_path).endswith("nothing is wrong\n")
         assert Install(application, "live-greeter").pod_names() == pods
+        greeting = "exec", "deployment/live-greeter", "-c", "gossipcar", "--", "gossipcar", "get", "config/greeting"
+        wait_until(lambda: application.run(*greeting).strip() == "Ahoy", 120, "the changed file")
         check_sharing(application, "live-greeter")
         assert outcomes_in_three_rollouts(application, "live-greeter") == ["Ahoy"]
 

@@ -10,6 +10,7 @@ from tests.packaging.manifests.documented import (
     BLOCK_SETUP,
     HELM,
     HELM_FLAGS,
+    HELM_HOOK,
     HELM_PAGE,
     commands,
     copy_example_chart,
@@ -32,6 +33,8 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     values, flags = chart / "values.yaml", chart / "flags.json"
     copy_example_chart(chart)
     edit(values, PUBLISHED, TAGS["0.12.0"])
+    edit(values, "managedPrefixes", "seedPrune")
+    (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
     write_release("0.12.0", tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)

@@ -44,7 +44,9 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
             wait_until(lambda: sum("running" in sidecar_of(pod)["state"] for pod in install.running_pods()) == 4, 90)
             (new,) = {*install.pod_names()} - {*old}
             stats = "exec", new, "-c", "gossipcar", "--", "gossipcar", "stats"
-            wait_until(lambda: int(application.run(*stats).split()[0].partition("=")[2]) > 70, 120, "a long stall", pause=5)
+            wait_until(
+                lambda: int(application.run(*stats).split()[0].partition("=")[2]) > 70, 120, "a long stall", pause=5
+            )
             assert {*install.pod_names()} == {new, *old}
             log = application.run("logs", new, "-c", "gossipcar").splitlines()
             assert any("level=warning" in line and "which Kubernetes lists as ready" in line for line in log)

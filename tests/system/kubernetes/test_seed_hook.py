@@ -38,6 +38,7 @@ GATED_HOOK = f'{{{{ include "gossipcar.seedHook" . | replace "\\n      container
 def install(application, chart, replicas, hook):
     copy_example_chart(chart)
     edit(chart / "values.yaml", "replicas: 3", f"replicas: {replicas}")
+    edit(chart / "values.yaml", "managedPrefixes", "seedPrune")
     (chart / "templates" / "flags.yaml").write_text(hook)
     (chart / "flags.json").write_text(HELM_FLAGS)
     application.shell(f"{BLOCK_SETUP[1]}\nhelm install live . --wait", chart)

@@ -1,0 +1,140 @@
+"""By docs/use/flags.md, the flags equal the running revision's file within two minutes, and sessions stay."""
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import yaml
+
+from tests.packaging.docs.kubernetes_api import merge
+from tests.packaging.manifests.documented import (
+    BLOCK_SEED,
+    BLOCK_SETUP,
+    FLAGS_PAGE,
+    HELM_PAGE,
+    commands,
+    copy_example_chart,
+    edit,
+    paste_block,
+)
+from tests.packaging.manifests.manifest import parse
+from tests.system.kubernetes.application import Application, wait_until
+from tests.system.kubernetes.images import PUBLISHED
+from tests.system.kubernetes.installs import Install
+
+pytestmark = pytest.mark.release
+
+UPGRADE, ROLL_BACK = (command.partition(" #")[0] for command in commands(HELM_PAGE, "helm rollback"))
+FIRST = {"flags/beta": "on", "flags/limit": 20, "flags/old": "on"}
+SECOND = {"flags/beta": "off", "flags/limit": 20, "flags/new": "on"}
+THIRD = {"flags/beta": "off", "flags/crash": "on"}
+
+IDLE = ["python", "-c", "import signal as s, sys; s.signal(s.SIGTERM, lambda *_: sys.exit()); s.pause()"]
+CRASH = """
+import signal, sys, time
+from gossip.client import Client
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+while Client().get("flags/crash") != b"on":
+    time.sleep(1)
+"""
+"""An application that a flag ends."""
+
+
+class Shop:
+    """Three pods with 100 sessions, and their file."""
+
+    def __init__(self, application, name, folder):
+        self.application, self.install, self.folder = application, Install(application, name), folder
+
+    def ship(self, flags, command):
+        (self.folder / "flags.json").write_text(json.dumps(flags))
+        return self.application.shell(command, self.folder)
+
+    def log_in(self):
+        assert {*self.install.redis(*(f"SETEX session:{number} 3600 ann" for number in range(100)))} == {"+OK"}
+
+    def in_each_pod(self, *arguments):
+        pods = [pod["metadata"]["name"] for pod in self.install.running_pods()]
+        return {self.application.run("exec", pod, "-c", "gossipcar", "--", "gossipcar", *arguments) for pod in pods}
+
+    def check(self, step, flags):
+        began, listing = time.monotonic(), "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
+        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, 120, step, pause=2)
+        print(f"{step}: {time.monotonic() - began:.0f} s")
+        assert {text.count("=ann") for text in self.in_each_pod("keys", "--prefix=session:", "--values")} == {100}
+
+
+def deployment_with(command):
+    application = {"name": "app", "image": PUBLISHED, "command": command}
+    template = {"metadata": {"labels": {"app": "shop"}}, "spec": {"containers": [application]}}
+    spec = {"replicas": 3, "selector": {"matchLabels": {"app": "shop"}}, "template": template}
+    documents = paste_block({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "shop"}, "spec": spec})
+    documents[0]["spec"] = merge(documents[0]["spec"], *parse(BLOCK_SEED))
+    return yaml.safe_dump_all(documents)
+
+
+def test_with_helm_through_an_upgrade_a_rollback_and_a_failed_release(tmp_path):
+    copy_example_chart(tmp_path)
+    template = tmp_path / "templates" / "deployment.yaml"
+    container = {"name": "app", "image": PUBLISHED, "command": IDLE}
+    template.write_text(f"{template.read_text().partition(' containers:')[0]} containers: [{json.dumps(container)}]\n")
+    with Application("flags") as application:
+        shop = Shop(application, "live-shop", tmp_path)
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\nhelm install live . --wait")
+        shop.log_in()
+        pods = shop.install.pod_names()
+        shop.ship(SECOND, UPGRADE)
+        shop.check("an upgrade", SECOND)
+        application.shell(ROLL_BACK, tmp_path)
+        shop.check("a rollback", FIRST)
+        assert (shop.install.pod_names(), application.run("get", "jobs", "-o", "name")) == (pods, "")
+
+        edit(template, '"command": ', '"readinessProbe": {"exec": {"command": ["false"]}}, "command": ')
+        with ThreadPoolExecutor() as pool:
+            upgrade = pool.submit(shop.ship, THIRD, f"{UPGRADE} --rollback-on-failure --timeout=40s 2>&1 || true")
+            wait_until(lambda: shop.install.redis("GET flags/crash", pod=pods[0]) == ["on"], 120, "the release's flag")
+        assert "has been rolled back" in upgrade.result()
+        shop.install.wait()
+        shop.check("a failed release", FIRST)
+
+
+def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
+    (apply,) = commands(FLAGS_PAGE, "configmap")
+    (put,) = commands(FLAGS_PAGE, "put flags/beta false")
+    (tmp_path / "shop.yaml").write_text(deployment_with(["python", "-c", CRASH]))
+    with Application("flags") as application:
+        shop = Shop(application, "shop", tmp_path)
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{apply}\nkubectl apply -f shop.yaml")
+        shop.install.wait()
+        shop.log_in()
+        shop.ship(THIRD, apply)
+        shop.check("a change", THIRD)
+        wait_until(lambda: "CrashLoopBackOff" in application.run("get", "pods"), 90, "a crashing application")
+        shop.ship(SECOND, apply)
+        shop.check("a change while the application crashes", SECOND)
+
+        application.shell(put.replace("live-shop", "shop"))
+        application.run("rollout", "restart", "deployment/shop")
+        shop.install.wait()
+        shop.check("a put and a rollout", SECOND | {"flags/beta": "false"})
+        for report in shop.in_each_pod("doctor"):
+            assert "; changed by hand: 'flags/beta' (written by " in report
+            assert report.endswith("nothing is wrong\n")
+
+
+def test_with_a_generated_config_map_through_a_change_and_an_undo(tmp_path):
+    (tmp_path / "shop.yaml").write_text(deployment_with(IDLE))
+    generator = "resources: [shop.yaml]\nconfigMapGenerator: [{name: shop-flags, files: [flags.json]}]\n"
+    (tmp_path / "kustomization.yaml").write_text(generator)
+    with Application("flags") as application:
+        shop = Shop(application, "shop", tmp_path)
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\nkubectl apply -k .")
+        shop.install.wait()
+        shop.log_in()
+        shop.ship(SECOND, "kubectl apply -k .")
+        shop.install.wait()
+        shop.check("a generated ConfigMap", SECOND)
+        application.run("rollout", "undo", "deployment/shop")
+        shop.install.wait()
+        shop.check("an undo", FIRST)
