@@ -21,7 +21,7 @@ from gossip.store.store import Store
 def run_file_check(path: str, pruned: Sequence[str]) -> int:
     """Prints what the file is, or its first error, and returns the exit status. Raises WrongUsage.
 
-    `pruned` are the prefixes of `--prune`. MANAGED_PREFIXES stands in for them.
+    `pruned` are the prefixes of `--prune`. They default to MANAGED_PREFIXES.
     """
     name = input_name(path)
     try:

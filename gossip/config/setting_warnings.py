@@ -189,10 +189,10 @@ def _tls_mode_warning(settings: Settings) -> str:
     if settings.requires_tls:
         return ""
     if settings.calls_with_tls:
-        risk, forward, back = "accepts peers without TLS", "required", "PEER_TLS_MODE=allowed"
+        risk, forward, back = "accepts peers without TLS", "required", "set it to allowed"
     else:
-        risk, forward, back = "calls its peers without TLS", "preferred", "without PEER_TLS_MODE and the certificate"
-    return f"{mode} {risk}; once all pods have this mode, roll out PEER_TLS_MODE={forward}, or to remove TLS, {back}"
+        risk, forward, back = "calls its peers without TLS", "preferred", "unset it and the certificate"
+    return f"{mode} {risk}; once all pods have this mode, roll out PEER_TLS_MODE={forward}; to remove TLS, {back}"
 
 
 def _open_client_port_warning(settings: Settings) -> str:

@@ -225,7 +225,8 @@ _LISTEN_HOSTS = ValueType(
 _HOST_NAMES = ValueType("names", "host names, separated by commas, or *", _parse_host_names)
 _ORIGINS = ValueType("origins", "origins such as https://app.example:8443, separated by commas", _parse_origins)
 _PEERS = ValueType("addresses", "host:port or host, separated by commas, IPv6 in brackets", _parse_peers)
-_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as db1:,cache/", _parse_prefixes)
+_CACHE_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as db1:,cache/", _parse_prefixes)
+_MANAGED_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as flags/,config/", _parse_prefixes)
 _DNS_NAME = ValueType("DNS name", "one DNS name without port; IP addresses belong in PEERS", _parse_dns_name)
 _IP = ValueType("address", "one IP address", lambda text: _to_ip(text) if text else "")
 _PEER_COUNT = ValueType("peers", "a number of peers, majority or all", _parse_peer_count)
@@ -369,13 +370,13 @@ class Settings:
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
         "Which values of Redis clients a full map evicts: those with a TTL (volatile-lru), or all (allkeys-lru)")
-    cache_prefixes: tuple[str, ...] = _setting("", _PREFIXES,
+    cache_prefixes: tuple[str, ...] = _setting("", _CACHE_PREFIXES,
         "Keys that can be computed again: a full map evicts these, and no other values of Redis or HTTP clients")
     # Entries further ahead are refused, because one broken clock could block a key for years.
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that no client has written")
-    managed_prefixes: tuple[str, ...] = _setting("", _PREFIXES,
+    managed_prefixes: tuple[str, ...] = _setting("", _MANAGED_PREFIXES,
         "Keys that follow SEED_FILE: they become equal to it when it changes, so those that it lacks are deleted")
     tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),
         "Maximum lifetime of a deleted key's tombstone, which keeps older values from returning")
@@ -517,7 +518,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         default = f"; default: {setting.default}" if setting.default else ""
         text = f"{setting.description} ({setting.type.summary}{default})"
         unit = setting.type.unit.upper().replace(" ", "_")
-        action = _AddToList if setting.type in (_PEERS, _PREFIXES) else "store"
+        action = _AddToList if setting.type in (_PEERS, _CACHE_PREFIXES, _MANAGED_PREFIXES) else "store"
         group.add_argument(setting.flag, action=action, metavar=unit, help=text.replace("%", "%%"))
 
 

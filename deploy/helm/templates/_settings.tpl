@@ -18,7 +18,7 @@
   {{- if $env.MANAGED_PREFIXES }}{{ fail (printf $conflict "managedPrefixes" "MANAGED_PREFIXES") }}{{ end -}}
   {{- $prefixes := kindIs "slice" . | ternary . (list .) -}}
   {{- range $prefixes -}}
-    {{- if or (not (kindIs "string" .)) (regexMatch `^$|\*` (toString .)) -}}
+    {{- if or (not (kindIs "string" .)) (regexMatch `^$|[*,]` (toString .)) -}}
       {{- fail (printf `gossipcar.managedPrefixes has %s: give prefixes in quotes, such as ["flags/"]` (toJson .)) -}}
     {{- end -}}
   {{- end -}}

@@ -15,7 +15,7 @@ from gossip.config.settings import Settings
 from gossip.parsing.address import Address
 from gossip.sync.peers.discovery import DnsUnavailable, NewResolver, ReadyPods, system_resolver
 
-_REMEDY = "it must be a headless Service with the selector of SERVICE_DNS_NAME, but without `publishNotReadyAddresses`"
+_REMEDY = "the Service must be headless, select only this map's pods, and lack `publishNotReadyAddresses`"
 
 _TIMEOUT_SECONDS = 2.0
 _MAX_STRANGERS = 20
@@ -60,7 +60,7 @@ class ReadyListCheck:
             return ok(subject, f"lists these pods as ready: {abbreviate_hosts(listed)}")
         if node and is_settled and not node.stats.get("notReadyBecause"):
             problem = "lists no pod of this map, so a rollout can lose the map if the peer port is closed"
-            return warning(subject, f"{problem}: unless your application is not ready in any pod, {_REMEDY}")
+            return warning(subject, f"{problem}: if a pod is ready, then {_REMEDY}")
         return ok(subject, "lists no pod of this map yet; that is a fault once a pod has been ready for a minute")
 
     def _running(self, hosts: Sequence[str]) -> list[str]:

@@ -213,7 +213,8 @@ def _check_context(request: Request) -> None:
 def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     """Returns one feature flag in OpenFeature's result format (OFREP).
 
-    The stored value is read as `on` or `off`, as JSON, or else as a string. Raises _EvaluationError if it is not text.
+    The stored value is read as `on` or `off`, as JSON, or else as a string. Raises _EvaluationError if it is not text:
+    UTF-8, with or without a byte order mark, or UTF-16 with one.
     """
     try:
         text = to_utf8(shown_value(entry)).decode()

@@ -66,6 +66,11 @@ class IgnoredInput:
             if before is None or now - before > REMEMBER_SECONDS:
                 log.warning("input ignored", extra={"problem": text})
 
+    def forget(self, place: str) -> None:
+        """Forgets the problems of an input that has been replaced."""
+        with self._lock:
+            self._last_seen = {text: at for text, at in self._last_seen.items() if not text.startswith(f"{place}: ")}
+
     def recent(self) -> list[str]:
         """Returns the problems with their places, sorted."""
         since = self._now() - REMEMBER_SECONDS

@@ -12,8 +12,8 @@ Invariants:
   was a sign of a map, or discovery couldn't tell whether peers exist.
 - No verdict is final: a pod that had no node or no map may have got the map from a peer that has gone since. So before
   a strict node gives up, it asks such addresses again.
-- A node's own words outrank the ready list, which lags. A listed pod is no progress, so that after a real loss, the
-  node starts as soon as DNS has dropped the dead pods.
+- A node's answer overrides the ready list, which lags. The list resets no timer, so after a real loss, the node starts
+  as soon as DNS has dropped the dead pods.
 """
 
 import math

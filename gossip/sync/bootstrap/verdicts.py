@@ -1,8 +1,7 @@
 """Decides when a new node may stop copying, although no ready peer has given it the map. No I/O, and no state.
 
 With BOOTSTRAP_POLICY=strict, a node starts without the map only if each listed address has itself said that it has none
-for this cluster, or gives no sign of a running node. With READY_DNS_NAME, it is such a sign that Kubernetes lists the
-pod as ready.
+for this cluster, or gives no sign of a running node. Being in the ready list (READY_DNS_NAME) is such a sign.
 
 Each listed address has one `Verdict`. The first row that matches says how long the node waits without progress:
 

@@ -122,9 +122,8 @@ def test_missing_ready_service_is_a_warning_once_dns_has_had_its_minute(server: 
     server.run()
     assert check_ready_list(server.resolver, is_new=True).startswith("ok: lists no pod of this map yet")
     assert check_ready_list(server.resolver) == (
-        "warning: lists no pod of this map, so a rollout can lose the map if the peer port is closed: unless your "
-        "application is not ready in any pod, it must be a headless Service with the selector of SERVICE_DNS_NAME, but "
-        "without `publishNotReadyAddresses`"
+        "warning: lists no pod of this map, so a rollout can lose the map if the peer port is closed: if a pod is "
+        "ready, then the Service must be headless, select only this map's pods, and lack `publishNotReadyAddresses`"
     )
 
 

@@ -319,12 +319,12 @@ def test_only_a_peer_without_a_certificate_needs_admission_until_tls_is_required
         (
             "allowed",
             "PEER_TLS_MODE=allowed calls its peers without TLS; once all pods have this mode, roll out "
-            "PEER_TLS_MODE=preferred, or to remove TLS, without PEER_TLS_MODE and the certificate",
+            "PEER_TLS_MODE=preferred; to remove TLS, unset it and the certificate",
         ),
         (
             "Preferred",
             "PEER_TLS_MODE=preferred accepts peers without TLS; once all pods have this mode, roll out "
-            "PEER_TLS_MODE=required, or to remove TLS, PEER_TLS_MODE=allowed",
+            "PEER_TLS_MODE=required; to remove TLS, set it to allowed",
         ),
         ("required", None),
     ],

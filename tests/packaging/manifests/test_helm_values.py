@@ -122,6 +122,7 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
         ("cachePrefixes: [a], env: {CACHE_PREFIXES: b}", "gossipcar.env.CACHE_PREFIXES are both set"),
         ("managedPrefixes: [db1: ]", 'managedPrefixes has {"db1":null}: give prefixes in quotes'),
         ("managedPrefixes: [flags/*]", 'managedPrefixes has "flags/*"'),
+        ('managedPrefixes: ["a,b/"]', 'managedPrefixes has "a,b/"'),
         ("managedPrefixes: [a], env: {MANAGED_PREFIXES: b}", "gossipcar.env.MANAGED_PREFIXES are both set"),
         ("seedFile: cp1252.json", "seedFile=cp1252.json cannot be used: it has another encoding; save it as UTF-8"),
         ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),

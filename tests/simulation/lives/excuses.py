@@ -30,7 +30,7 @@ class Excuse(Enum):
     RETURN_FROM_GROUP = GUARANTEES, "A cut-off side of two or more pods has no such protection."
 
     # For a strict pod that starts without the map
-    START_BEHIND_SILENCE = KEEP_THE_MAP, "If no peer gives a sign of life for 40 s, the pod starts with an empty map"
+    START_BEHIND_SILENCE = KEEP_THE_MAP, "after 40 s of silence, the new pod starts with an empty map"
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "If all pods with the map are newer than a cached answer"
 
     # For a pod that stays unready

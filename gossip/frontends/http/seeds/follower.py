@@ -17,7 +17,7 @@ MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 1.0
 at the same moment, which would show each change twice to watchers."""
 
 GONE_SECONDS = 15.0
-"""For so long, no running pod must have had the applied file before an older one wins. A crashed sidecar is usually
+"""Seconds without a running pod that has the applied file, after which an older file wins. A crashed sidecar is usually
 back sooner."""
 
 ASK_SECONDS = 3.0

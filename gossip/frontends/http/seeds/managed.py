@@ -7,6 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from gossip.config.settings import Settings
+from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds.key_names import KeyNames, format_time, name_keys
 from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
 from gossip.frontends.http.seeds.mounted import Content, MountedFile
@@ -14,7 +15,7 @@ from gossip.frontends.http.seeds.receipts import ManagedPrefix, Receipt
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 
-DIGEST_STATISTIC = "seedFile"
+DIGEST_STATISTIC = "seedDigest"
 """The statistic in which a node tells its peers the digest of its file."""
 
 log = logging.getLogger("gossipcar.node")
@@ -23,7 +24,7 @@ log = logging.getLogger("gossipcar.node")
 class ManagedKeys:
     """A node's managed prefixes, if it has any. Safe to use from any thread."""
 
-    def __init__(self, store: Store, settings: Settings, file: MountedFile) -> None:
+    def __init__(self, store: Store, settings: Settings, file: MountedFile, ignored_input: IgnoredInput) -> None:
         """Call this while the store is empty."""
         prefixes = [prefix.encode() for prefix in settings.managed_prefixes] if settings.seed_file else []
         outermost = [prefix for prefix in prefixes if sum(map(prefix.startswith, prefixes)) == 1]
@@ -35,6 +36,9 @@ class ManagedKeys:
         """A sentence that says why keys don't follow a file that can be read; or empty."""
         if self._prefixes:
             file.reread()
+        self._ignored_input = ignored_input
+        self._noted = file.content
+        """The latest content whose problems were noted. Those of the first one were noted at the node's start."""
 
     @property
     def is_on(self) -> bool:
@@ -72,6 +76,7 @@ class ManagedKeys:
                     for each in self._prefixes:
                         each.follow(gone)
                 warning = self._explain_refusals()
+                self._note_problems(content)
             if warning and warning != self.warning:
                 log.warning("managed keys don't follow SEED_FILE", extra={"problem": warning})
             self.warning = warning
@@ -82,6 +87,12 @@ class ManagedKeys:
         for each in self._prefixes:
             each.compare(content)
         return content
+
+    def _note_problems(self, content: Content) -> None:
+        if content is not self._noted:
+            self._noted = content
+            self._ignored_input.forget("SEED_FILE")
+            self._ignored_input.note("SEED_FILE", content.problems)
 
     def _explain_mistake(self, content: Content) -> str:
         if all(each.receipt and each.receipt.digest == content.digest for each in self._prefixes):

@@ -5,7 +5,7 @@ import logging
 import os
 import stat
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
@@ -40,6 +40,8 @@ class Content:
     seeds: Mapping[bytes, Seed]
     written_at: UnixMicros
     """When it reached this pod: usually the file's modification time."""
+    problems: Sequence[str] = ()
+    """A sentence for each doubtful value."""
 
     @cached_property
     def digest(self) -> str:
@@ -102,14 +104,14 @@ class MountedFile:
     def _load(self, written_at: UnixMicros) -> str:
         """Replaces the content. Returns why it can't; empty if it has."""
         try:
-            seeds = load_seed_file(self._settings)[0]
+            seeds, problems = load_seed_file(self._settings)
             to_seeds(without_expired(seeds), self._settings)
         except SettingError as error:
             effect = "no node can start with it, and a repair may take two minutes to reach this pod"
             return f"the changed {error}; {effect}"
         # New pods start with this file, and this node adds its own seeds again after each copy of the map.
         self._store.tombstones.set_seeded_keys({*self._start_keys, *seeds})
-        self.content = Content(seeds, written_at)
+        self.content = Content(seeds, written_at, problems)
         return ""
 
 

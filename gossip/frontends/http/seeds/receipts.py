@@ -16,7 +16,7 @@ Invariants:
 
 - A write by hand lasts until another file is applied, because it is later than the receipt.
 - Only keys that differ are written, so an idle cluster writes nothing.
-- The receipt is written after its keys. So if nodes apply different files at once, the receipt that wins is later than
+- The receipt is dated after its keys. So if nodes apply different files at once, the receipt that wins is later than
   the other file's keys, which the first row then mends.
 - A map that merely has its seeds gets a receipt that loses to each other one, as seeds do. So a pod that has started
   without the map undoes nothing when it meets the map.
@@ -128,8 +128,8 @@ class ManagedPrefix:
         self._store.merge([(self._receipt_key, Entry(SEED_TIME, MAX_ORIGIN - now, value))])
 
     def _apply(self) -> None:
+        changed = self._write_keys(until=self._store.issue_timestamp())
         applied_at = self._store.issue_timestamp()
-        changed = self._write_keys(applied_at)
         self._write_receipt(Receipt(self._content.digest, self._content.written_at, applied_at, self._pod))
         log.info("applied SEED_FILE", extra={"prefix": self.prefix.decode(), "changed": changed})
 

@@ -68,7 +68,7 @@ class Cluster:
         pods = pods or self.pods
         for pod in pods:
             self.wait(1)
-            running = {each.managed.stats["seedFile"] for each in self.pods}
+            running = {each.managed.stats["seedDigest"] for each in self.pods}
             pod.managed.follow(gone=pod.managed.other_files() - running)
             self.sync(pods)
 
@@ -164,6 +164,21 @@ def test_files_that_both_sides_of_a_partition_apply_end_as_the_newest(cluster, t
     assert cluster.flags == A | C
 
 
+def test_file_that_a_pod_applies_during_the_application_of_a_newer_one_leaves_nothing(cluster, three):
+    def apply_older_file(key, *_):
+        if key == b"flags/limit":
+            cluster.step([three[0]])
+            cluster.wait(1)
+
+    three[0].mount(B)
+    three[1].mount(A | C)
+    three[1].store.on_change(apply_older_file)
+    cluster.step([three[1]])
+    for _ in range(2):
+        cluster.step()
+    assert cluster.flags == A | C
+
+
 def test_pod_that_has_started_without_the_map_undoes_no_put(cluster, three):
     for pod in three:
         pod.mount(B)
@@ -221,6 +236,19 @@ def test_unusable_file_changes_nothing_and_is_named_once(cluster, caplog, text, 
     pod.mount(B)
     cluster.step()
     assert (pod.flags, pod.report("warnings")) == (B, [])
+
+
+def test_doubtful_value_of_a_changed_file_is_named_until_the_next_change(cluster, caplog):
+    pod = cluster.start(A)
+    pod.mount(A | {"flags/version": "1.10"})
+    cluster.step()
+    cluster.step()
+    (warning,) = [each.text for each in pod.api.status.warnings() if each.subject == "input"]
+    assert warning.startswith("SEED_FILE: the flag 'version' is a number, despite its quotes; ")
+    assert [record.problem for record in caplog.records] == [warning]
+    pod.mount(A | {"flags/version": '"1.10"'})
+    cluster.step()
+    assert "input" not in [each.subject for each in pod.api.status.warnings()]
 
 
 @pytest.mark.parametrize("file", [{}, {"config/greeting": "Hello"}, {"greeting": "Hello"}, {"config/on": True}])
@@ -305,7 +333,7 @@ def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, thr
 
 
 @pytest.mark.parametrize(
-    ("answer", "is_gone"), [({"seedFile": "b"}, False), (None, False), ({"seedFile": "a"}, True), ({}, True)]
+    ("answer", "is_gone"), [({"seedDigest": "b"}, False), (None, False), ({"seedDigest": "a"}, True), ({}, True)]
 )
 def test_file_is_gone_after_15_seconds_in_which_each_running_peer_has_denied_it(answer, is_gone):
     clock, asked = FakeMonotonicClock(), []
