@@ -54,5 +54,8 @@ def _check_seeds(file: MayBeSeedFile, store: Store, name: str, prefixes: Sequenc
     limits = store.limits
     items = parse_seed_file(file, limits.store_bytes, limits.value_bytes, lambda text: warn(f"{name}: {text}"))
     check_prefixes(items, prefixes)
+    for prefix in prefixes:
+        if not any(key.startswith(prefix.encode()) for key in items):
+            warn(f"{name}: no key begins with {prefix!r}, so the file would delete all such keys")
     store.seed(without_expired(items))
     return len(items)

@@ -124,7 +124,8 @@ def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, im
 def test_last_flag_can_be_removed(text, client, import_file):
     assert import_file(text, "--prune=flags/")[0] == 0
     assert [*client.keys()] == ["config/a", "session"]
-    assert run(["import", "--check", "FILE", "--prune=flags/"], {})[::2] == (0, "")
+    warning = "gossipcar: warning: FILE: no key begins with 'flags/', so the file would delete all such keys\n"
+    assert run(["import", "--check", "FILE", "--prune=flags/"], {})[::2] == (0, warning)
 
 
 @pytest.mark.parametrize(

@@ -126,6 +126,6 @@ class ManagedKeys:
         return "; ".join(parts)
 
     def _describe_file(self, receipt: Receipt) -> str:
-        whose = "this pod's SEED_FILE" if receipt.digest == self.file.content.digest else "another pod's SEED_FILE"
+        whose = "this pod's SEED_FILE" if receipt.digest == self.file.content.digest else "another SEED_FILE"
         applied_at = format_time(receipt.applied_at)
         return f"{whose}, version {receipt.digest[:8]}, which {receipt.pod!a} applied at {applied_at}"

@@ -290,7 +290,7 @@ def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
         f"the keys under config/ and flags/ follow this pod's {file}; changed by hand: 'flags/beta' {by_hand}, "
         f"'flags/extra' {by_hand}"
     ]
-    assert lagging.report("notes") == [f"the keys under config/ and flags/ follow another pod's {file}"]
+    assert lagging.report("notes") == [f"the keys under config/ and flags/ follow another {file}"]
     assert pod.report("warnings") == lagging.report("warnings") == []
 
 
