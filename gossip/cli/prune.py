@@ -5,6 +5,7 @@ A key that has expired in the file counts as lacking.
 """
 
 import json
+import time
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -13,7 +14,6 @@ from gossip.cli import warn
 from gossip.cli.client_commands import utf8
 from gossip.cli.export_file import Batch
 from gossip.client import Client
-from gossip.clock import wall_micros
 from gossip.parsing.json_fields import FieldNames
 
 _FIELDS = FieldNames("key", "expiry", "ttl")
@@ -55,7 +55,7 @@ class KeptKeys:
 
 
 def _has_expired(record: Mapping[str, Any]) -> bool:
-    return record.get("ttl") is None and 0 < (record.get("expiry") or 0) <= wall_micros()
+    return record.get("ttl") is None and 0 < (record.get("expiry") or 0) <= time.time_ns() // 1000
 
 
 def list_keys(client: Client, prefix: str) -> Iterator[str]:

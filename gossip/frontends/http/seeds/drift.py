@@ -94,5 +94,5 @@ class SeedDrift:
         return (
             f"SEED_FILE differs from the map for {self._name_keys(keys)}; the map keeps its values until all pods are "
             "lost; the mounted file may be two minutes behind its source: see "
-            "docs/use/flags.md#when-the-map-differs-from-the-file"
+            "docs/use/flags.md#initial-values"
         )

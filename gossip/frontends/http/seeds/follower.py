@@ -9,7 +9,9 @@ from gossip.clock import MonotonicSeconds
 from gossip.context import Context
 from gossip.frontends.http.seeds.managed import DIGEST_STATISTIC, ManagedKeys
 from gossip.parsing.address import Address
-from gossip.sync.layer import SyncLayer
+from gossip.sync.pauses import PauseDetector
+from gossip.sync.peers.peer_client import PeerClient
+from gossip.sync.read_gate import ReadGate
 from gossip.threads import Daemon
 
 MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 1.0
@@ -65,16 +67,19 @@ class FileSearch:
 class SeedFollower(Daemon):
     """Looks at the file about each second. A node without managed prefixes doesn't start it."""
 
-    def __init__(self, context: Context, managed: ManagedKeys, sync: SyncLayer) -> None:
+    def __init__(
+        self, context: Context, managed: ManagedKeys, client: PeerClient, pauses: PauseDetector, reads: ReadGate
+    ) -> None:
         super().__init__("seeds", self._run, threads=context.threads)
         self._rng = context.rng
         self._managed = managed
-        self._sync = sync
+        self._pauses = pauses
+        self._reads = reads
         self._new_search = partial(
             FileSearch,
-            running_peers=lambda: sync.peers.running().values(),
-            ask_stats=partial(sync.client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
-            now=sync.pauses.running_time,
+            running_peers=lambda: client.peers.running().values(),
+            ask_stats=partial(client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
+            now=pauses.running_time,
         )
         self._searches: dict[str, FileSearch] = {}
 
@@ -90,8 +95,8 @@ class SeedFollower(Daemon):
         before = self._searches
         self._searches = {each: before.get(each) or self._new_search(each) for each in self._managed.other_files()}
         gone = {digest for digest, search in self._searches.items() if search.is_gone()}
-        self._sync.pauses.check()  # during a pause, another node may have applied the file, and clients have written
-        if self._sync.bootstrap.reads.is_open:
+        self._pauses.check()  # during a pause, another node may have applied the file, and clients have written
+        if self._reads.is_open:
             self._managed.follow(gone)
         else:
             self._managed.compare()

@@ -47,7 +47,7 @@ def test_changed_file_is_named_after_an_import_with_writer_and_time(tmp_path, ca
     assert mount.drift.warning == (
         "SEED_FILE differs from the map for 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'limit' (from "
         "another version of the file), 'new' (no value); the map keeps its values until all pods are lost; the "
-        "mounted file may be two minutes behind its source: see docs/use/flags.md#when-the-map-differs-from-the-file"
+        "mounted file may be two minutes behind its source: see docs/use/flags.md#initial-values"
     )
     mount.wait(1)
     assert [record.problem for record in caplog.records] == [mount.drift.warning]
