@@ -5,7 +5,6 @@ A key that has expired in the file counts as lacking.
 """
 
 import json
-import time
 from argparse import ArgumentTypeError
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -38,8 +37,12 @@ class KeptKeys:
     def add(self, batch: Batch) -> None:
         """Notes the keys of a batch that the node has accepted, so its records are valid."""
         if self._prefixes:
+            # Imported here, so that the other commands start quickly.
+            from gossip.clock import wall_micros
+
+            now = wall_micros()
             records = (_FIELDS.respell(json.loads(line)) for line in batch.lines.split(b"\n") if line.strip())
-            keys = (record["key"] for record in records if not _has_expired(record))
+            keys = (record["key"] for record in records if not _has_expired(record, now))
             self._keys.update(key for key in keys if key.startswith(self._prefixes))
 
     def find_others(self, client: Client) -> list[str]:
@@ -54,8 +57,8 @@ class KeptKeys:
         return sorted(others)
 
 
-def _has_expired(record: Mapping[str, Any]) -> bool:
-    return record.get("ttl") is None and 0 < (record.get("expiry") or 0) <= time.time_ns() // 1000
+def _has_expired(record: Mapping[str, Any], now: int) -> bool:
+    return record.get("ttl") is None and 0 < (record.get("expiry") or 0) <= now
 
 
 def list_keys(client: Client, prefix: str) -> Iterator[str]:
