@@ -52,7 +52,7 @@ class SyncLayer:
         restraint = Restraint(store, network.ask_map_size)
         self.pauses = PauseDetector(lambda seconds: self.catch_up.on_pause(seconds), now, context.clock.wall, threads)
         running_time = self.pauses.running_time  # a paused node asks nobody, so its peers' time must not run out
-        renames = RenameGuard(settings, peers, discoveries, network.ask_foreign_map, running_time)
+        renames = RenameGuard(settings, peers, discoveries, ready_pods, network.ask_foreign_map, running_time)
         self.bootstrap = bootstrap = Bootstrap(
             peers, discoveries, ready_pods, running_time, threads, on_copied, settings.is_strict, restraint, renames
         )

@@ -8,7 +8,7 @@ under the new name doesn't end the wait.
 
 Invariant: the map can move, so no answer is final. Once a sibling has shown the map, this node waits until a check
 finds no sibling and no silent address, and DNS has dropped that sibling. It waits at most `STALL_TIMEOUT_SECONDS` after
-the map was last seen.
+the map was last seen, or a silent pod was last in the ready list.
 """
 
 import math
@@ -19,7 +19,7 @@ from gossip.config.pod import workload_of
 from gossip.config.settings import Settings
 from gossip.parsing.address import Address
 from gossip.sync.bootstrap.verdicts import ANSWER_SECONDS, STALL_TIMEOUT_SECONDS, STRICT
-from gossip.sync.peers.discovery import AnyDiscovery
+from gossip.sync.peers.discovery import AnyDiscovery, ReadyPods
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import ForeignMap
 from gossip.sync.wire.messages import State
@@ -36,6 +36,7 @@ class RenameGuard:
         settings: Settings,
         peers: Membership,
         discoveries: Sequence[AnyDiscovery],
+        ready_pods: ReadyPods | None,
         ask: Callable[[Address], ForeignMap | None],
         now: Callable[[], MonotonicSeconds],
     ) -> None:
@@ -46,6 +47,7 @@ class RenameGuard:
         self._workload = workload_of(self._pod) if is_on else None
         self._peers = peers
         self._discoveries = discoveries if settings.service_dns_name else ()
+        self._ready_pods = ready_pods
         self._ask = ask
         self._now = now
         self._checked_at: MonotonicSeconds = -math.inf
@@ -68,6 +70,8 @@ class RenameGuard:
             may_have_map |= is_sibling or not found  # a sibling that is still starting may be copying the map
         if holder:
             self._holder, self._stalled_until = holder, self._now() + STALL_TIMEOUT_SECONDS
+        elif self._now() < self._stalled_until and any(map(silent_since.get, self._listed_as_ready())):
+            self._stalled_until = self._now() + STALL_TIMEOUT_SECONDS
         # While DNS lists the old pod, its answer may be older than that pod's successor.
         elif not may_have_map and not any(self._holder in discovery.addresses for discovery in self._discoveries):
             self._stalled_until = -math.inf
@@ -111,6 +115,9 @@ class RenameGuard:
             if peers[address].is_of_other_cluster or (is_stalled and peers[address].state is not State.ALIVE)
         )
         return sorted(addresses, key=lambda address: address != self._holder)
+
+    def _listed_as_ready(self) -> Sequence[Address]:
+        return self._ready_pods.addresses if self._ready_pods else ()
 
     def _awaits_answer(self, address: Address) -> bool:
         if address not in self._silent_since:

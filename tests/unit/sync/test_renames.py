@@ -22,12 +22,11 @@ SETTINGS = {"MY_POD_NAME": "shop-2", "BOOTSTRAP_POLICY": "strict", "PEER_SECRET_
 class NewPod:
     """A pod whose only peer has answered its sync as a node of another cluster."""
 
-    def __init__(self, discoveries=(), **changes):
+    def __init__(self, discoveries=(), ready_pods=None, **changes):
         self.clock = FakeMonotonicClock()
         self.peers = Membership(lambda: [OLD], (), random.Random(1), self.clock)
-        guard = RenameGuard(
-            load_settings({}, SETTINGS | changes), self.peers, discoveries, lambda _: self._answer, self.clock
-        )
+        settings = load_settings({}, SETTINGS | changes)
+        guard = RenameGuard(settings, self.peers, discoveries, ready_pods, lambda _: self._answer, self.clock)
         self.bootstrap = make_bootstrap(self.peers, now=self.clock, strict=True, renames=guard)
         self.peers.failed(OLD, OtherCluster.state)
         self.bootstrap.advance()
@@ -62,6 +61,14 @@ def test_wait_goes_on_while_dns_may_hide_the_successor():
     assert [pod.waits(SIBLING), pod.waits(ForeignMap(exists=False), 30)] == [True, True]
     dns.addresses = []
     assert not pod.waits(ForeignMap(exists=False))
+
+
+def test_wait_goes_on_while_a_silent_sibling_is_in_the_ready_list():
+    ready_pods = SimpleNamespace(addresses=[OLD])
+    pod = NewPod(ready_pods=ready_pods)
+    assert [pod.waits(SIBLING), pod.waits(None, 100)] == [True, True]
+    ready_pods.addresses = []
+    assert [pod.waits(None, 39), pod.waits(None)] == [True, False]
 
 
 @pytest.mark.parametrize(
