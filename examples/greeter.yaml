@@ -41,7 +41,7 @@ spec:
             - {name: SERVICE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['gossipcar']"}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: SERVICE_DNS_NAME, value: $(SERVICE).$(NAMESPACE).svc}
-            - {name: READY_DNS_NAME, value: $(SERVICE)-ready.$(NAMESPACE).svc}
+            - {name: READY_DNS_NAME, value: greeter-peers-ready.$(NAMESPACE).svc}
             - {name: CLUSTER_NAME, value: $(NAMESPACE)/$(SERVICE)}
           volumeMounts: [{name: gossipcar-peers, mountPath: /etc/gossipcar, readOnly: true}]
           ports: [{name: peers, containerPort: 46747}]

@@ -67,7 +67,8 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
         "READY_DNS_NAME": "shop-peers-ready.shop.svc",
         "CLUSTER_NAME": "shop/shop-peers",
     }
-    assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (1, 6)
+    # READY_DNS_NAME doesn't use $(SERVICE), which a tool that sorts `env` would leave unexpanded.
+    assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (2, 6)
     assert '{name: CLIENT_PORT, value: "80"} # change this line, say to 8080, if your application has port 80' in BLOCK
 
 
