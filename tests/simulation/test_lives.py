@@ -32,7 +32,7 @@ FOUND_BY = {
     "no_rename_guard": (0, "rename"),
     "endless_rename_guard": (845, "no recovery"),
     "no_wait_for_a_successor": (1044, "lost write"),
-    "handover_to_a_leaving_peer": (1187, "lost write"),
+    "handover_to_a_leaving_peer": (3656, "lost write"),
     "handover_sends_nothing": (1044, "false handover"),
 }
 """For each planted fault: a seed that finds it, and the check that fails."""
