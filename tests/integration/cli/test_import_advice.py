@@ -107,6 +107,7 @@ def follow(advice, content):
         "correct this line": lambda text: text.replace(b'"keys": 2', b'"keys": 1'),
         "export again": lambda _: EXPORT.encode(),
         "name a file that `export` wrote": lambda _: EXPORT.encode(),
+        "write JSON such as": lambda _: b'{"a": 1}',
     }
     return next(edit for words, edit in edits.items() if words in advice)(content)
 

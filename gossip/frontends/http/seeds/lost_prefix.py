@@ -36,3 +36,14 @@ def explain_lost_prefix(
         return ""
     prefix, key = (text.decode(errors="replace") for text in suspects[0])
     return f"its keys lack {prefix}; write {shown(prefix + key)} in place of {shown(key)}"
+
+
+def explain_missing_flags(seeds: Mapping[bytes, _Valued]) -> str:
+    """Returns a warning for a file that seems meant for flags, but has none; empty for other files.
+
+    Nothing is deleted here, and many files have no flags on purpose. So at least half of the values must be booleans.
+    """
+    problem = explain_lost_prefix(seeds, [FLAG_PREFIX])
+    if problem and 2 * sum(is_boolean(seed.value or b"") for seed in seeds.values()) >= len(seeds):
+        return f"the file has no flags, because {problem}"
+    return ""

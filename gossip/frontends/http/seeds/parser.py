@@ -23,10 +23,9 @@ from gossip.frontends.http.formats.json_input import (
 )
 from gossip.frontends.http.formats.text import to_utf8
 from gossip.frontends.http.ignored_input import MAX_WARNINGS, IgnoredInput, shown
-from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
+from gossip.frontends.http.seeds.lost_prefix import explain_missing_flags
 from gossip.keyspace.attributes import Item
 from gossip.net.http.response import HttpError
-from gossip.store.keys.flags import FLAG_PREFIX
 
 _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 """The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
@@ -120,8 +119,8 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
         explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_string else "")
         for (key, item), is_string in zip(items.items(), are_strings, strict=True)
     )
-    if lost_prefix := explain_lost_prefix(items, [FLAG_PREFIX]):
-        problems.append(f"the file has no flags, because {lost_prefix}")
+    if missing_flags := explain_missing_flags(items):
+        problems.append(missing_flags)
     return items, [*problems, *islice(filter(None, mistyped), MAX_WARNINGS)]
 
 
