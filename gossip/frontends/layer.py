@@ -18,6 +18,7 @@ from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.router import Router
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, PORT_OF_PATH, bind_client_route
+from gossip.frontends.http.seeds.follower import SeedFollower
 from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM_MESSAGES
@@ -51,6 +52,7 @@ class PortLayer:
         sync: SyncLayer,
         keyspace: KeyspaceLayer,
         managed: ManagedKeys,
+        follower: SeedFollower,
         credentials: Credentials,
         ignored_input: IgnoredInput,
     ) -> None:
@@ -63,11 +65,20 @@ class PortLayer:
         self.servers: dict[str, Sequence[Listener]] = dict.fromkeys(
             ("clients", "memcached", "redis", "peers", "health"), ()
         )
-        """By port, one server for each address. They start in this order, so that health checks are answered last."""
+        """By port, one server for each address. They start in this order, so that no probe passes too early."""
         events = EventEncoder(storage.store)
         streamer = Streamer(events.start_turn, settings.max_watchers, settings.request_seconds, STREAM_MESSAGES)
         self.status = NodeStatus(
-            context, storage, sync, keyspace, managed, self.servers, streamer, ignored_input, credentials.expiries
+            context,
+            storage,
+            sync,
+            keyspace,
+            managed,
+            follower,
+            self.servers,
+            streamer,
+            ignored_input,
+            credentials.expiries,
         )
         self.services = ApiServices(
             store=storage.store,

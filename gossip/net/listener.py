@@ -52,6 +52,7 @@ class Listener(socketserver.TCPServer):
         self.threads = threads or ThreadPool("connection")
         self.before_serving = before_serving
         self.stopping = False
+        self._has_started = False
         self._open: dict[Any, Any] = {}
         """The open connections by what `get_request` has returned for them, without rejected ones."""
         files = open_files_limit()
@@ -82,10 +83,16 @@ class Listener(socketserver.TCPServer):
         """Whether the server accepts clients."""
         return self._thread.is_alive()
 
+    @property
+    def has_ended(self) -> bool:
+        """Whether the server has started, and accepts no clients any more."""
+        return self._has_started and not self.alive
+
     def start(self) -> None:
         """Begins to serve. Raises RuntimeError if the system refuses a thread."""
         self.threads.start()
         self._thread.start()
+        self._has_started = True
 
     def stop(self) -> None:
         """Stops listening. Each connection closes after its current response, for which this doesn't wait."""

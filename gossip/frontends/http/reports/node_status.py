@@ -11,6 +11,7 @@ from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
 from gossip.frontends.http.seeds.drift import SeedDrift
+from gossip.frontends.http.seeds.follower import SeedFollower
 from gossip.frontends.http.seeds.key_names import KeyNames
 from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.keyspace.layer import KeyspaceLayer
@@ -34,6 +35,7 @@ class NodeStatus:
     sync: SyncLayer
     keyspace: KeyspaceLayer
     managed: ManagedKeys
+    follower: SeedFollower
     servers: Mapping[str, Sequence[Listener]]
     streamer: Streamer
     ignored_input: IgnoredInput
@@ -120,6 +122,8 @@ class NodeStatus:
             "sweep": self.storage.sweeper.alive,
             "streams": self.streamer.alive,
             "discovery": all(discovery.alive for discovery in self.sync.discoveries),
-            **{port: all(server.alive for server in servers) for port, servers in self.servers.items()},
+            "seeds": self.follower.alive or not self.managed.is_on,
+            # Ports start one after the other, so a health check can arrive before the last one has started.
+            **{port: not any(server.has_ended for server in servers) for port, servers in self.servers.items()},
         }
         return [name for name, is_alive in alive.items() if not is_alive]
