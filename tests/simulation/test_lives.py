@@ -61,6 +61,12 @@ def test_life_passes_but_not_with_a_planted_fault(fault, monkeypatch):
     assert violation.check == check
 
 
+def test_value_that_a_successor_expires_by_its_wrong_clock_is_no_failed_handover():
+    life = Life(3599)  # the clock jumps between the handover and the exit
+    assert not life.run()
+    assert Excuse.EXPIRY_BY_OWN_CLOCK in life.excuses
+
+
 @pytest.mark.parametrize("excuse", Excuse)
 def test_manual_names_each_excuse(excuse):
     page, words = excuse.value

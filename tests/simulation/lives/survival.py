@@ -119,6 +119,8 @@ class Survival:
         now, settings = self._timeline.now, sidecar.settings
         if sidecar.has_crashed or (sidecar.successor in write.former_holders and sidecar.successor.has_crashed):
             return Excuse.CRASH_OF_LAST_HOLDER
+        if sidecar.successor in write.former_holders and sidecar.successor in self._expired_early[key]:
+            return Excuse.EXPIRY_BY_OWN_CLOCK
         if write.has_wrong_time:
             return Excuse.STOP_BEFORE_CLOCK_REPAIR
         theirs = sidecar.successor and sidecar.successor.store.get_stored(key)
