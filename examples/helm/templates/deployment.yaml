@@ -13,7 +13,7 @@ spec:
     metadata:
       labels:
         app: {{ include "app.name" . }}
-        {{- include "app.labels" . | nindent 8 }}
+        {{- include "app.podLabels" . | nindent 8 }}
         {{- include "gossipcar.podLabels" . | nindent 8 }}
       annotations:
         {{- include "gossipcar.podAnnotations" . | nindent 8 }}

@@ -77,6 +77,16 @@ def test_chart_has_the_usual_labels_and_probes_over_http_and_names_its_kubernete
         helm("template", "live", copy, "--kube-version=1.28.9")
 
 
+def test_changed_flags_in_a_new_version_of_the_chart_restart_no_pod(copy, tmp_path):
+    """Flux ships a changed file only with a new version."""
+    changed = shutil.copytree(copy, tmp_path / "changed")
+    edit(changed / "Chart.yaml", "version: 1.0.0", "version: 1.0.1")
+    (changed / "flags.json").write_text('{"flags/new": true}')
+    before, after = (parse(helm("template", "live", str(chart))) for chart in (copy, changed))
+    assert only("ConfigMap", after) != only("ConfigMap", before)
+    assert only("Deployment", after)["spec"] == only("Deployment", before)["spec"]
+
+
 @pytest.mark.parametrize("earlier_library", ["folder", "archive", "both"])
 def test_steps_of_the_manual_leave_one_library(tmp_path, earlier_library):
     """The manual of 0.12 copied the library's folder, and that of 0.13 added an archive."""
