@@ -1,5 +1,10 @@
 """Exceptions that a connection raises to make its server close it, reject a request, or switch threads."""
 
+import ssl
+
+CLOSED = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
+"""The errors of a connection that was closed or reset, with or without TLS."""
+
 
 class ClientGone(ConnectionError):
     """The client has closed the connection."""

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import about_to_block
+from gossip.net.errors import CLOSED
 from gossip.net.http.reader import Reader
 from gossip.net.http.response import Response, StreamResponse, encode_head
 from gossip.net.http.timed_socket import TimedSocket
@@ -28,7 +29,7 @@ class ServerTls(NamedTuple):
     context: Callable[[], ssl.SSLContext]
     """Returns the TLS context for the next connection. Certificates may change while the node runs."""
     failed: Callable[[str, OSError], None]
-    """Gets the client's IP address and the error of each failed TLS handshake."""
+    """Gets the client's IP address and the error of each failed TLS handshake, unless its connection was closed."""
     is_optional: bool = False
     """Whether clients may also speak plain HTTP. A connection's first byte shows which protocol it has."""
 
@@ -98,7 +99,7 @@ class Connection:
         try:
             self._io.handshake(self._deadline)
         except OSError as error:
-            if not self.is_ending:  # or the server itself has cut the handshake short
+            if not isinstance(error, CLOSED):  # either node may stop during a handshake
                 tls.failed(self.client_ip, error)
             if not isinstance(error, ssl.SSLError):
                 raise

@@ -15,6 +15,7 @@ Invariant: an outcome that no other row names has a `PeerFault.refusal`, so that
 import re
 import ssl
 
+from gossip.net.errors import CLOSED
 from gossip.parsing.address import Address
 from gossip.security.signing import SignatureError
 from gossip.sync.wire.codec import DecompressionError, MalformedMessage
@@ -59,8 +60,6 @@ _NODE_ERRORS = {
 _NO_TLS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST")
 """OpenSSL's reasons if the other side of a handshake speaks plain HTTP."""
 
-_CLOSED = (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError)
-
 
 def answer_fault(address: Address, head: ResponseHead, body: bytes) -> PeerFault:
     """Returns the fault for an HTTP response that has no message."""
@@ -95,7 +94,7 @@ def error_fault(address: Address, error: Exception) -> PeerFault:
         return NotAuthenticated(error.kind, f"{address} sent no valid answer: {error}")
     if isinstance(error, DecompressionError):
         return MalformedMessage(f"{address} sent no valid answer: {error}")
-    if isinstance(error, _CLOSED):
+    if isinstance(error, CLOSED):
         return NobodyListens(f"{address} is not reachable: it accepts the connection, and closes it ({detail})")
     if isinstance(error, ssl.SSLError):
         return _tls_fault(address, error)

@@ -15,6 +15,7 @@ import requests
 from tests.support.authority import Authority
 from tests.support.cluster import BackgroundWrites, are_in_sync, authentication_failures, cluster, have_equal_stores
 from tests.support.commands import doctor
+from tests.support.fakes import receive_all
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.timeouts import ENDLESS, endless
 
@@ -335,6 +336,29 @@ def test_doctor_and_log_name_the_next_step(authority, mode, warning):
         report = doctor(*flags, f"--client-port={node.client_port}", f"--peer-port={node.peer_port}")
         assert report.about("security") == ([f"warning security: {warning}"] if warning else [])
         assert (str(warning) in node.log) is bool(warning)
+
+
+@pytest.mark.parametrize("resets", [False, True])
+def test_client_that_goes_during_a_handshake_is_no_fault_but_one_that_refuses_the_certificate_is(
+    authority, resets, tmp_path
+):
+    """A peer's process can end during a handshake, in each rollout."""
+    outgoing = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        client_context(authority).wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
+    with RunningNode(HEALTH, *authority.flags()) as node:
+        with socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as client:
+            client.sendall(outgoing.read())
+            assert client.recv(1) == b"\x16"
+            if not resets:  # closing with unread bytes resets the connection
+                client.shutdown(socket.SHUT_WR)
+                receive_all(client)
+        distrusting = Authority(tmp_path)
+        distrusting.issue()
+        assert not is_served(node, client_context(distrusting))
+        wait_until(lambda: "TLS failed" in node.log)
+        first = next(line for line in node.log.splitlines() if "TLS failed" in line)
+        assert "alert unknown ca" in first
 
 
 def test_stop_during_a_handshake_is_no_fault(authority):
