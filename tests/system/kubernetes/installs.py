@@ -64,7 +64,8 @@ class Install:
 class Block(Install):
     """The block of docs/install/kubernetes.md, in a Deployment with Kubernetes' default strategy."""
 
-    def apply(self, tls: bool = False, tls_mode: str = "", cpu_limit: str = "") -> None:
+    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "on", cpu_limit: str = "") -> None:
+        """`waits` is WAIT_FOR_SUCCESSOR."""
         template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [_APP]}}
         spec = {"replicas": 3, "selector": {"matchLabels": {"app": self.name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": self.name}, "spec": spec}
@@ -72,6 +73,7 @@ class Block(Install):
         if tls:
             paste_tls(documents[0])
         (node,) = documents[0]["spec"]["template"]["spec"]["initContainers"]
+        next(variable for variable in node["env"] if variable["name"] == "WAIT_FOR_SUCCESSOR")["value"] = waits
         if tls_mode:
             node["env"].append({"name": "PEER_TLS_MODE", "value": tls_mode})
         if cpu_limit:
@@ -91,9 +93,9 @@ class Chart(Install):
         self._tls_values.write_text(TLS_VALUES)
         self._options = options
 
-    def apply(self, tls: bool = False, tls_mode: str = "", cpu_limit: str = "") -> None:
-        """Starts a rollout, without waiting for the seed hook."""
-        options = [*self._options, "--no-hooks", "--reset-values"]
+    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "on", cpu_limit: str = "") -> None:
+        """Starts a rollout, without waiting for the seed hook. `waits` is WAIT_FOR_SUCCESSOR."""
+        options = [*self._options, "--no-hooks", "--reset-values", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
         options += [f"--set=gossipcar.env.PEER_TLS_MODE={tls_mode}"] if tls_mode else []
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []
