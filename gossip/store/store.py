@@ -238,6 +238,7 @@ class Store:
             if table.is_draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
+            self.expiry.unsynced.on_change()
         if len(value) >= self._near_value_bytes:
             near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
         table.hooks.after_change()
@@ -273,6 +274,7 @@ class Store:
             for key, (value, attributes) in items.items():
                 table.write(key, value, attributes)
                 near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
+            self.expiry.unsynced.on_change()
             if len(items) >= BULK_KEYS:
                 self.outbox.postpone(items)
         table.hooks.after_change()
@@ -315,7 +317,7 @@ class Store:
                 return None
             if entry:
                 self._ttl_changer.apply(key, entry)
-                self.expiry.renewals.on_ttl_change(key, entry, visible.expires_at)
+                self.expiry.unsynced.on_ttl_change(key, entry, visible.expires_at)
                 # The caller gets the value back even if the expiry that it has just set has passed already.
                 visible = self._visible(key, entry) or entry._replace(value=visible.value)
             if flags_of(visible.attributes) is not None:
@@ -339,6 +341,7 @@ class Store:
                 self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
                 table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
+                self.expiry.unsynced.on_change()
         table.hooks.after_change()
         return len(deleted)
 
@@ -359,6 +362,7 @@ class Store:
                 else:
                     attributes = self.expiry.inherit(key, old, _DROPPED_TOMBSTONE)
                 table.write(key, value=None, attributes=attributes)
+            self.expiry.unsynced.on_change()
             self.cache.count_dropped_writes(len(batch))
 
         if self.table.is_draining:
@@ -380,6 +384,7 @@ class Store:
                 raise StoreDraining
             now = self.clock.issue()
             is_flushed = self.cache.flush(until=now)
+            self.expiry.unsynced.on_change()
         # A peer of a release without the eviction watermark needs a tombstone for each key.
         while not is_flushed:
             with self.lock:
@@ -437,6 +442,8 @@ class Store:
                 if entry:
                     table.set(key, entry)
                     table.recent.append(key)
+                    if origin == self.node_id:  # a fold has another origin, and needs no client
+                        self.expiry.unsynced.on_change()
 
         if self.table.is_draining:
             raise StoreDraining

@@ -11,6 +11,8 @@ A value is *doubted* if a delete is the likeliest reason for the peer to lack it
 | with a TTL, if the peer's clock was ahead | it may have expired at the peer |
 """
 
+from collections.abc import Mapping
+
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import FOLD_ORIGIN, client_key
 from gossip.store.entries.entry import Entry, apply_expiry, write_of
@@ -22,10 +24,10 @@ from gossip.store.store import Store
 class Doubt:
     """The doubted values of a store. Safe to use from any thread."""
 
-    def __init__(self, store: Store, own_until: UnixMicros, others_until: UnixMicros) -> None:
-        """Doubts no write of this node after the timestamp `own_until`, and no other after `others_until`."""
+    def __init__(self, store: Store, synced_until: Mapping[int, UnixMicros], others_until: UnixMicros) -> None:
+        """Doubts no write after its node's timestamp in `synced_until`, or for other nodes after `others_until`."""
         self._store = store
-        self._own_until = own_until
+        self._synced_until = synced_until
         self._others_until = others_until
         self._collected_until: UnixMicros = 0
         self._spares_ttls = False
@@ -45,7 +47,7 @@ class Doubt:
         store = self._store
         if entry.value is None or not self._is_old(entry) or (self._spares_ttls and entry.expires_at):
             return False
-        if store.expiry.renewals.would_have_expired(client_key(key), store.clock.wall()):
+        if store.expiry.unsynced.would_have_expired(client_key(key), store.clock.wall()):
             return False
         parts = store.get_all_stored(store.counters.entry_keys(key)) if may_be_anchor(entry) else []
         shards = [part for stored, part in parts if stored != key]
@@ -57,9 +59,10 @@ class Doubt:
         return mine is not None and mine.stamp < their_stamp <= self._collected_until and self.covers(key, mine)
 
     def _is_old(self, entry: Entry) -> bool:
+        _, origin = write_of(entry)
         # A fold needs all nodes, so one after the last sync is this node's own.
-        is_own = write_of(entry)[1] in (self._store.node_id, FOLD_ORIGIN)
-        return entry.stamp <= min(self._collected_until, self._own_until if is_own else self._others_until)
+        writer = self._store.node_id if origin == FOLD_ORIGIN else origin
+        return entry.stamp <= min(self._collected_until, self._synced_until.get(writer, self._others_until))
 
     def remove(self, items: Items) -> None:
         """Removes doubted values that a current peer lacks, unless later writes have replaced them."""

@@ -1,5 +1,6 @@
 """Pauses and wrong clocks cost a pod no key, also beside earlier releases. Days pass by steps of the clocks."""
 
+import json
 import signal
 from contextlib import ExitStack
 
@@ -29,11 +30,11 @@ class Pods(ExitStack):
         self._ports, self.gate = free_ports(3), self.enter_context(Gate())
         self.clocks = [SteppedClock(folder / f"clock-{number}") for number in range(3)]
 
-    def start(self, number, release="new"):
+    def start(self, number, release="new", *flags):
         peers = [self.gate.proxy(self._ports[1 - number]), self._ports[2]] if number < 2 else self._ports
         node = RunningNode(
             *(f"--peer-secret-file={self._secret}", "--bootstrap-policy=strict", "--wait-for-successor=on"),
-            *("--stop-seconds=120", peers_flag(peers)),
+            *("--stop-seconds=120", peers_flag(peers), *flags),
             environ=self.clocks[number].environ,
             peer_port=self._ports[number],
             root=ROOT if release == "new" else check_out(release, self._tmp_path_factory),
@@ -46,8 +47,7 @@ class Pods(ExitStack):
         wait_until(lambda: all(pod.is_ready() for pod in pair), 120)
         write(pair[1], values)
         wait_until(have_equal_stores(pair, len(values)), 120)
-        syncs = [int(pod.stats()["nInSyncs"]) for pod in pair]
-        wait_until(lambda: all(int(pod.stats()["nInSyncs"]) > had + 1 for pod, had in zip(pair, syncs, strict=True)))
+        await_syncs(pair)
         return pair
 
     def set_clocks(self, ahead):
@@ -59,6 +59,16 @@ class Pods(ExitStack):
 def pods(tmp_path, tmp_path_factory):
     with Pods(tmp_path, tmp_path_factory) as started:
         yield started
+
+
+def await_syncs(nodes):
+    syncs = [int(node.stats()["nInSyncs"]) for node in nodes]
+    wait_until(lambda: all(int(node.stats()["nInSyncs"]) > had + 1 for node, had in zip(nodes, syncs, strict=True)))
+
+
+def renew(node, keys, ttl):
+    for key in keys:
+        assert requests.post(f"{node.url}/renew?k={key}&ttl={ttl}", timeout=10).ok
 
 
 def write(node, values):
@@ -87,14 +97,68 @@ def test_pod_that_was_paused_over_a_weekend_ends_no_session(pods, release):
     delete(serving, "token")
     for hours in (20, 40, 60):
         pods.set_clocks(hours * HOUR)
-        for key in SESSIONS:
-            assert requests.post(f"{serving.url}/renew?k={key}&ttl={DAY}", timeout=10).ok
+        renew(serving, SESSIONS, DAY)
     wait_until(lambda: serving.stats()["tombstoneBytes"] == "0", what="tombstone GC")
     paused.process.send_signal(signal.SIGCONT)
     pods.gate.max_bytes = 2**16
     wait_until(lambda: count_sessions(paused) == count_sessions(serving) == 20)
     if release == "new":  # a pod of 0.12 takes its expired sessions for later deletes, and prevails
         wait_until(have_equal_stores([serving, paused], 20))
+
+
+@pytest.mark.parametrize("release", ["new", "0.13.0"])
+def test_pod_without_clients_ends_no_session_and_undoes_no_delete(pods, release):
+    small, keys = "--max-store-bytes=64000", [f"session-{number}" for number in range(100)]  # the quotas are 62
+    serving, idle = pair = pods.start(0, release, small), pods.start(1, "new", small)
+    wait_until(lambda: all(pod.is_ready() for pod in pair), 120)
+    write(serving, {key: {"value": "v"} for key in [*keys, "token"]})
+    renew(serving, keys, 600)
+    wait_until(have_equal_stores(pair, 101))
+    await_syncs(pair)
+    pods.gate.max_bytes = 0
+    delete(serving, "token")
+    renew(serving, keys, DAY)
+    pods.set_clocks(2400)
+    wait_until(lambda: idle.stats()["entries"] == "1", what="the sessions' expiry")
+    pods.gate.max_bytes = 2**16
+    wait_until(have_equal_stores(pair, 100))
+    assert [(len(pod.get(*keys).splitlines()), pod.get("token")) for pod in pair] == [(100, None)] * 2
+
+
+def seed_flag(path, *keys):
+    path.write_text(json.dumps(dict.fromkeys(keys, "on")))
+    return f"--seed-file={path}"
+
+
+def part_and_delete(pods, pair, key):
+    """Makes the second pod of a pair stale: the first deletes a key, and drops its tombstone."""
+    wait_until(lambda: all(pod.get(key) for pod in pair), 120)
+    await_syncs(pair)
+    pods.gate.max_bytes = 0
+    delete(pair[0], key)
+    pods.set_clocks(26 * HOUR)
+    wait_until(lambda: pair[0].stats()["tombstoneBytes"] == "0", what="tombstone GC")
+
+
+def test_stale_pod_does_not_add_a_deleted_key_again_from_its_seeds(pods, tmp_path):
+    pair = pods.start(0), pods.start(1, "new", seed_flag(tmp_path / "old.json", "flags/kept", "flags/pruned"))
+    part_and_delete(pods, pair, "flags/pruned")
+    pods.gate.max_bytes = 2**16
+    wait_until(lambda: "removed keys that its peers lack" in pair[1].log and pair[1].is_ready())
+    assert [pod.get("flags/kept", "flags/pruned") for pod in pair] == [b"flags/kept=on\n"] * 2
+
+
+def test_successor_of_a_stale_pod_keeps_its_new_seeds(pods, tmp_path):
+    peer, stale = pods.start(0), pods.start(1)
+    peer.put("deleted", b"v")
+    part_and_delete(pods, (peer, stale), "deleted")
+    peer.process.send_signal(signal.SIGSTOP)
+    successor = pods.start(2, "new", seed_flag(tmp_path / "new.json", "flags/new"))
+    wait_until(lambda: successor.stats()["entries"] == "2", what="the copy and the seed")
+    stale.kill()
+    peer.process.send_signal(signal.SIGCONT)
+    wait_until(lambda: "removed keys that its peers lack" in successor.log and successor.is_ready())
+    assert successor.get("flags/new", "deleted") == b"flags/new=on\n"
 
 
 @pytest.mark.parametrize("release", ["new", "0.12.0", "0.11.0"])

@@ -20,6 +20,7 @@ FOUND_BY = {
     "any_map_makes_stale": (1150, "needless verdict"),
     "wrong_pod_is_stale": (1179, "needless verdict"),
     "own_writes_are_doubted": (1246, "lost write"),
+    "idle_pod_makes_peers_stale": (7, "lost write"),
     "ready_after_a_verdict": (1246, "stale reads"),
     "incoming_syncs_are_overlooked": (1000, "needless verdict"),
     "wrong_clock_makes_peers_stale": (1251, "lost write"),

@@ -7,8 +7,10 @@ import pytest
 from gossip.clock import MICROS
 from gossip.parsing.address import Address
 from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import Entry
 from gossip.store.table import StoreLimits
 from gossip.sync.bootstrap.restraint import MapSize, Restraint
+from gossip.sync.doubt import Doubt
 from gossip.sync.wire.messages import GcWatermark, SyncResult
 from tests.simulation.partitioned import Cluster
 from tests.support.fakes import over_the_wire
@@ -98,9 +100,10 @@ def test_stale_node_gives_its_map_to_a_successor_if_its_peer_has_gone():
     assert count(cluster, KEYS) == [200, 200, 200, 200]
 
 
-def test_successor_keeps_the_stale_nodes_own_writes_when_the_peer_returns():
+@pytest.mark.parametrize("seconds", [1, HOUR], ids=["at once", "later"])
+def test_successor_keeps_the_stale_nodes_own_writes_when_the_peer_returns(seconds):
     cluster = pair([b"deleted"])
-    cluster.pass_seconds(HOUR)
+    cluster.pass_seconds(seconds)
     cluster.stores[0].put(b"own", b"v")
     outdate_node_0(cluster, deleted=[b"deleted"])
     cluster.keep_in_sync(1, cluster.add(), seconds=130)
@@ -108,6 +111,59 @@ def test_successor_keeps_the_stale_nodes_own_writes_when_the_peer_returns():
     cluster.sync(successor := cluster.add(), 0)
     cluster.sync(successor, 1)
     assert cluster.contents(1, successor) == [{b"missed": b"v", b"own": b"v"}] * 2
+
+
+def test_successor_with_an_unfinished_copy_keeps_the_stale_nodes_first_write():
+    cluster = pair([b"deleted"])
+    cluster.pass_seconds(1)
+    cluster.stores[0].put(b"own", b"v")
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    cluster.keep_in_sync(1, cluster.add(), seconds=130)
+    cluster.bootstraps[successor := cluster.add()].restart()
+    part = cluster.exchanges[0].ping_message()
+    part.entries = [*cluster.stores[0].items()]
+    part.sender = part.sender._replace(fingerprint=1)
+    cluster.exchanges[successor].answer(part)
+    cluster.sync(successor, 1)
+    assert cluster.contents(1, successor) == [{b"missed": b"v", b"own": b"v"}] * 2
+
+
+def test_successor_removes_a_third_nodes_last_push_and_its_predecessors_synced_write():
+    cluster = pair()
+    cluster.stores[0].put(b"synced", b"v")
+    cluster.keep_in_sync(0, 1, third := cluster.add(), seconds=2)
+    cluster.pass_seconds(1)
+    entry, _ = cluster.stores[third].write(b"pushed", b"v")
+    for store in cluster.stores:
+        store.merge([(b"pushed", entry)])
+    outdate_node_0(cluster, deleted=[b"pushed", b"synced"])
+    cluster.keep_in_sync(1, cluster.add(), seconds=130)
+    cluster.sync(successor := cluster.add(), 0)
+    cluster.sync(successor, 1)
+    assert cluster.contents(1, successor) == [{b"missed": b"v"}] * 2
+
+
+@either_begins
+def test_stale_node_keeps_a_third_nodes_write_whose_tombstone_the_peer_would_still_have(order):
+    cluster = pair([b"deleted"])
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    cluster.stores[0].merge([(b"recent", Entry(cluster.wall.now, 9, b"v"))])
+    meet(cluster, order)
+    assert cluster.contents(0, 1) == [{b"missed": b"v", b"recent": b"v"}] * 2
+
+
+def test_write_between_the_comparison_and_the_removal_stays(monkeypatch):
+    cluster, remove = pair([b"deleted"]), Doubt.remove
+
+    def write_and_remove(doubt, items):
+        for key, _ in items:
+            cluster.stores[0].put(key, b"again")
+        remove(doubt, items)
+
+    monkeypatch.setattr(Doubt, "remove", write_and_remove)
+    outdate_node_0(cluster, deleted=[b"deleted"])
+    meet(cluster, (0, 1))
+    assert cluster.contents(0, 1) == [{b"deleted": b"again", b"missed": b"v"}] * 2
 
 
 def test_stale_node_evicts_nothing_for_the_values_that_it_is_about_to_remove():
@@ -312,6 +368,20 @@ def test_sessions_from_one_partition_live_by_their_renewals_in_the_next(order, c
     renew_for(cluster, hours=61)
     meet(cluster, order)
     assert (count(cluster, SESSIONS), count(cluster, KEYS)) == ([20, 20], [190, 190])
+
+
+@either_begins
+def test_stale_node_keeps_the_shards_of_a_counter_that_lives_by_its_renewal(order):
+    cluster = pair()
+    stale, peer = cluster.stores
+    peer.write(b"counter", b"100", encode_attributes(expiry(peer, HOUR)))
+    peer.counters.add(b"counter", 5)
+    cluster.keep_in_sync(0, 1, seconds=2)
+    stale.change_attributes(b"counter", lambda _: encode_attributes(expiry(stale, 30 * DAY)))
+    outdate_node_0(cluster)
+    give_verdict(cluster)
+    meet(cluster, order)
+    assert [store.get(b"counter").value for store in cluster.stores] == [b"105", b"105"]
 
 
 def test_renewal_at_a_stale_node_does_not_undo_a_logout():

@@ -102,6 +102,7 @@ class Counters:
                     # The shard may overtake its base, and a peer without the base would read only the shard.
                     table.outbox.add(key)
                 table.set_and_replicate(own_key, entry)
+            self._expiry.unsynced.on_change()
             if shard.is_cached:
                 self._evictor.touch(key)
         table.hooks.after_change()

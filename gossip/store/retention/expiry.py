@@ -16,9 +16,9 @@ from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, Entry, apply_ex
 from gossip.store.entries.tombstone_rules import absent_since, add_shadowed_expiry, inherit_expiry, last_expiry
 from gossip.store.hooks import Items
 from gossip.store.retention.capacity import Capacity
-from gossip.store.retention.renewals import Renewals
 from gossip.store.retention.time_index import ExpiryQueue
 from gossip.store.retention.tombstones import Pool, Tombstones, encode_watermark
+from gossip.store.retention.unsynced import UnsyncedChanges
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
 MAX_PURGE_BATCHES = 2
@@ -41,7 +41,7 @@ class Expiry:
         """The keys of all values with a TTL, ordered by expiry time."""
         self._synced_until: UnixMicros = 0
         """The timestamp up to which peers are known to have received this node's own writes."""
-        self.renewals = Renewals(table)
+        self.unsynced = UnsyncedChanges(table, tombstones.min_lifetime)
         self._swept_at = table.clock.wall()
         """When the last complete sweep began."""
         self._expired_until: UnixMicros = 0
@@ -102,6 +102,7 @@ class Expiry:
     def expire(self, keys: list[bytes], now: UnixMicros) -> None:
         """Turns the keys' expired values into tombstones, and drops entries whose tombstone is no longer needed."""
         self._expired_until = max(self._expired_until, now)
+        ceiling = self.unsynced.gc_ceiling(now)
         for key in keys:
             old = self._table.find(key)
             if old is None:
@@ -110,7 +111,7 @@ class Expiry:
             if entry.value is None and self.tombstones.is_collectable(entry, now):
                 self.drop(key, old)
                 if not self._capacity.is_restrained:
-                    self.tombstones.note_collected(entry, now, self._swept_at)
+                    self.tombstones.note_collected(entry, now, self._swept_at, ceiling)
             elif entry is not old:
                 self._table.set(key, entry)
 
@@ -153,7 +154,9 @@ class Expiry:
 
     def advance_gc_watermark(self, now: UnixMicros) -> bool:
         """Raises the GC watermark if it is due, unless the store is restrained. Returns whether it rose."""
-        return not self._capacity.is_restrained and self.tombstones.advance_gc_watermark(now)
+        if self._capacity.is_restrained:
+            return False
+        return self.tombstones.advance_gc_watermark(now, self.unsynced.gc_ceiling(now))
 
     def purge_tombstones(self) -> bool:
         """Purges some of the oldest tombstones if they don't fit into the store, down to each pool's minimum.

@@ -9,7 +9,7 @@ Invariants:
   `gossip.store.entries.entry`). So a key that had only short-lived values leaves nothing.
 - Lifetime: any other tombstone is dropped after `TOMBSTONE_TTL`.
 - Quota: if tombstones exceed their quota, those older than five minutes are dropped early, oldest first. Nodes exchange
-  their GC watermarks, and all adopt the highest.
+  their GC watermarks, and all adopt the highest. An idle node keeps those since its last sync (`unsynced.py`).
 - Legacy peers: nodes of release 0.2.0 drop tombstones only after their lifetime. After a partition, such a node would
   bring back keys whose tombstones the others have dropped early. So for one lifetime after contact with such a node, no
   node drops tombstones early, unless they take half of the store.
@@ -32,7 +32,13 @@ from collections.abc import Collection
 from gossip.clock import MICROS, UnixMicros
 from gossip.store.entries.attributes import encode_attributes, expiry_of, flags_of
 from gossip.store.entries.entry import INTERNAL, NEVER, Entry, entry_size
-from gossip.store.entries.tombstone_rules import absent_since, eviction_tombstone, last_expiry, needed_until
+from gossip.store.entries.tombstone_rules import (
+    absent_since,
+    eviction_tombstone,
+    is_from_expiry,
+    last_expiry,
+    needed_until,
+)
 from gossip.store.retention.time_index import ExpiryQueue
 from gossip.store.table import StoreLimits
 
@@ -201,25 +207,28 @@ class Tombstones:
         found = self.leftovers.by_age.take(oldest, limit) or self.deletes.by_age.take(oldest, limit)
         return found or (self._by_need.take(now, limit) if now >= self.legacy_until else [])
 
-    def note_collected(self, tombstone: Entry, now: UnixMicros, swept_at: UnixMicros) -> None:
+    def note_collected(self, tombstone: Entry, now: UnixMicros, swept_at: UnixMicros, ceiling: UnixMicros) -> None:
         """Raises the GC watermark over a tombstone that was dropped at the end of its lifetime, and no further.
 
         Peers judge staleness by the watermark, so only a tombstone that may hide a live value raises it. A value that
         has expired in a pause counts from `swept_at`, the sweep before that pause: its TTL can't have been set later.
+        No expired value raises the watermark above `ceiling`.
         """
         if absent_since(tombstone) <= now - self.lifetime and last_expiry(tombstone) > now:
             changed = min(absent_since(tombstone), max(swept_at, tombstone.stamp))
+            if is_from_expiry(tombstone):
+                changed = min(changed, ceiling)
             self.gc_watermark = max(self.gc_watermark, self._clamp(changed + MICROS - 1, now))
 
     def withdraw_gc_watermark(self) -> None:
         """Sets the GC watermark back to 0, because a wrong clock has raised it."""
         self.gc_watermark = 0
 
-    def advance_gc_watermark(self, now: UnixMicros) -> bool:
+    def advance_gc_watermark(self, now: UnixMicros, ceiling: UnixMicros) -> bool:
         """Raises the GC watermark, and returns whether it rose.
 
         It rises towards the higher of the pools' watermarks. Otherwise, if tombstones exceed their quota, it rises to
-        the whole second that covers the oldest one. It always stays `min_lifetime` behind `now`.
+        the whole second that covers the oldest one, or to `ceiling`. It always stays `min_lifetime` behind `now`.
         """
         purged_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
         if purged_until > self.gc_watermark:
@@ -229,9 +238,10 @@ class Tombstones:
         if self.count <= self._max_count * factor and self.size <= self._max_size * factor:
             return False
         first = min(pool.by_age.first_due or NEVER for pool in self.pools)
-        if not self.gc_watermark < first <= now - self.min_lifetime:
+        watermark = min(first, self._clamp(ceiling, now))
+        if first > now - self.min_lifetime or watermark <= self.gc_watermark:
             return False
-        self.gc_watermark = first
+        self.gc_watermark = watermark
         return True
 
     def adopt(self, gc_watermark: UnixMicros, legacy_until: UnixMicros, now: UnixMicros) -> None:

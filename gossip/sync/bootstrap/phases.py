@@ -71,12 +71,14 @@ class Bootstrap:
         restraint: Restraint,
         renames: RenameGuard,
     ) -> None:
-        """`on_copied` is called at the end of each copy, before any client reads. `strict` is BOOTSTRAP_POLICY."""
+        """`on_copied` is called at the end of a new node's copy, before clients read. `strict` is BOOTSTRAP_POLICY."""
         self._peers = peers
         self._discoveries = discoveries
         self._ready_pods = ready_pods
         self._now = now
         self._on_copied = on_copied
+        self._is_new_node = True
+        """Whether the end of this copy calls `on_copied`."""
         self._strict = strict
         self._has_had_map = False
         """Whether the node had ended a copy before it began this one."""
@@ -167,12 +169,15 @@ class Bootstrap:
                 self._advance_join()
             self._log_wait()
 
-    def restart(self) -> None:
+    def restart(self, as_new_node: bool = False) -> None:
         """Blocks reads until the next complete sync, because this node may have missed deletes.
 
         A node that has ended a copy has a map to serve and to hand over, so it uses the best-effort policy from now on.
+        It doesn't add its seeds again, because the peers may have deleted them. But if the peers have never had its
+        seeds, it restarts `as_new_node`.
         """
         with self._lock:
+            self._is_new_node |= as_new_node
             if self.phase is not Phase.COPYING:
                 self._has_had_map, self._strict = True, False
             self._begin_copying()
@@ -220,7 +225,9 @@ class Bootstrap:
         self._restraint.begin()
 
     def _begin_joining(self) -> None:
-        self._on_copied()
+        if self._is_new_node:
+            self._on_copied()
+            self._is_new_node = False
         self._join = Join(self._peers, self._discoveries, self._now, self._strict, self._sources, self._copy.callers)
         self.phase = Phase.JOINING
 

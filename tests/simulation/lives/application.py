@@ -4,6 +4,8 @@
 - A `token` is written once, and deleted once. Some have a TTL that outlasts the life.
 - A `session` has a TTL, from its write or from a second command. Clients renew the oldest, and the others expire.
 - A `setting` is overwritten.
+
+A *crowd* has more sessions than the quotas of a small map, for tombstones and for renewals.
 """
 
 from functools import partial
@@ -14,6 +16,7 @@ from gossip.store.entries.attributes import encode_attributes
 
 FOUNDING_KEYS = 30
 RENEWED_SESSIONS = 2
+CROWD_SESSIONS = 80
 STEP_SECONDS = 3
 """Mean time between two requests of a pod's users."""
 YEAR_SECONDS = 365 * 86400
@@ -27,6 +30,8 @@ class Application:
         self.uses_tokens = True
         self.is_busy = False
         """Whether each pod writes between any two syncs."""
+        self.idle_pod = None
+        """The pod that no user reaches."""
         self._rng, self._checks, self._survival, self._machines, self._note = rng, checks, survival, machines, note
         self._session_seconds, self._has_sticky_users = session_seconds, has_sticky_users
         self._sets_ttl_later = rng.random() < 0.3
@@ -45,9 +50,9 @@ class Application:
             self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(checks.maps_of(sidecar))))}")
         sidecar.new_thread("settings", partial(self._overwrite_settings, sidecar)).start()
         while not sidecar.pod.is_terminating:
-            if self.uses_tokens:
+            if self.uses_tokens and sidecar.pod is not self.idle_pod:
                 self._replace_token(sidecar)
-            if sidecar.bootstrap.reads.is_open:
+            if sidecar.bootstrap.reads.is_open and sidecar.pod is not self.idle_pod:
                 self._use_sessions(sidecar)
             sidecar.sleep(self._rng.uniform(0, 2 * STEP_SECONDS))
 
@@ -57,11 +62,22 @@ class Application:
             for _ in range(70):
                 self._delete(sidecar, self._create(sidecar, "token"))
 
+    def log_crowd_in(self, sidecar, ttl):
+        """Returns the keys of new sessions. These get their TTL by a second command, so their tombstones last."""
+        keys = [self._create(sidecar, "session") for _ in range(CROWD_SESSIONS)]
+        self.renew(sidecar, keys, ttl)
+        return keys
+
+    def renew(self, sidecar, keys, ttl):
+        for key in keys:
+            self._survival.write(sidecar, key, partial(sidecar.store.set_expiry, key, _expiry(sidecar, ttl)))
+
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
             key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
+            is_due = (self.is_busy or self._rng.random() < 0.02) and sidecar.pod is not self.idle_pod
             # Of two writes at the same instant, either may win.
-            if (self.is_busy or self._rng.random() < 0.02) and now > self._overwritten_at + 0.001:
+            if is_due and now > self._overwritten_at + 0.001:
                 self._overwritten_at = now
                 self._put(sidecar, key)
             sidecar.sleep(self._rng.uniform(0.4, 0.6))
@@ -78,16 +94,11 @@ class Application:
 
     def _use_sessions(self, sidecar):
         live = [key for key in self._sessions if sidecar.store.get(key)]
-        for key in live[:RENEWED_SESSIONS]:
-            self._renew(sidecar, key)
+        self.renew(sidecar, live[:RENEWED_SESSIONS], self._session_seconds)
         if len(live) < 2 * RENEWED_SESSIONS:
             key = self._create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
             self._sessions.append(key)
-            self._renew(sidecar, key)
-
-    def _renew(self, sidecar, key):
-        expiry = _expiry(sidecar, self._session_seconds)
-        self._survival.write(sidecar, key, partial(sidecar.store.set_expiry, key, expiry))
+            self.renew(sidecar, [key], self._session_seconds)
 
     def _create(self, sidecar, kind, ttl=0):
         key = f"{kind}-{next(self._numbers)}".encode()

@@ -76,6 +76,8 @@ class _Truth:
     """By IP address: the sidecar with which it last had a sync there."""
     seen_deletes: set = field(default_factory=set)
     """The keys whose tombstones it has ever had."""
+    misled_until: float = -math.inf
+    """When its first complete sync after a wrong clock ended. Until then, its history and watermark may be wrong."""
 
 
 def _latest(one, other):
@@ -93,7 +95,8 @@ class Checks:
         self._timeline, self._network = timeline, network
         self._excuse, self._on_risk = excuse, on_risk
         self._truths = {}
-        self._wrong_clock_until = -math.inf
+        self._mistimed = set()
+        """The keys whose timestamp is from a wrong clock, or whose tombstone such a clock has dropped early."""
         is_small = settings.max_store_bytes < 2**20
         self._tombstone_seconds = min(settings.tombstone_ttl, 300 if is_small else math.inf)
         self._recent_seconds = 0.75 * min(settings.tombstone_ttl, 300)
@@ -145,11 +148,8 @@ class Checks:
         elif any(self.maps_of(other) != maps for other in others):
             maps = Excuse.RETURN_FROM_OTHER_MAP
         self._deletes.setdefault(key, (self._timeline.age, maps))
-
-    def on_wrong_clock(self):
-        """Notes that a clock has just been set, to a wrong time or back."""
-        is_wrong = any(machine.clock_lead for machine in self._network.machines)
-        self._wrong_clock_until = math.inf if is_wrong else self._timeline.age
+        if sidecar.pod.machine.clock_lead:
+            self._mistimed.add(key)
 
     def on_verdict(self, sidecar):
         self._truths[sidecar].has_verdict = True
@@ -174,6 +174,8 @@ class Checks:
         if not (truth := self._truths.get(sidecar)):
             return
         was_ready, truth.is_ready = truth.is_ready, sidecar.bootstrap.is_ready
+        if sidecar.pod.machine.clock_lead:
+            truth.misled_until = math.inf
         if sidecar.bootstrap.phase is not Phase.COPYING:
             truth.copied_at = min(truth.copied_at, self._timeline.age)
         if truth.has_verdict or (was_ready and not truth.is_ready):
@@ -191,8 +193,10 @@ class Checks:
         if not key.startswith((b"lasting", b"token")):
             return
         truth, age = self._truths[sidecar], self._timeline.age
-        if entry and entry.stamp > self._timeline.wall_micros() + MICROS:  # the clock's repair is still to come
-            self._wrong_clock_until = max(self._wrong_clock_until, age)
+        is_ahead = entry and entry.stamp > self._timeline.wall_micros() + MICROS
+        is_dropped_early = not entry and key in truth.tombstones and sidecar.pod.machine.clock_lead > 0
+        if is_ahead or is_dropped_early:
+            self._mistimed.add(key)
         truth.tombstones.discard(key)
         if entry and entry.value is not None:
             truth.values.add(key)
@@ -232,6 +236,8 @@ class Checks:
             return
         other.copy.heard = _latest(other.copy.heard, answered)
         initiator.synced_at = responder.synced_at = self._timeline.now
+        for truth in (one, other):
+            truth.misled_until = min(truth.misled_until, self._timeline.age)
         # After further requests, the responder can't know that its last answer has arrived.
         for truth in (one, other) if result.requests == 1 else (one,):
             truth.unsynced = {key: at for key, at in truth.unsynced.items() if at >= one.opened_at}
@@ -256,9 +262,12 @@ class Checks:
             is_stalled = age - copy.began >= self._recent_seconds
             if is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in copy.sources.values()):
                 return
-        if copy.began > self._wrong_clock_until:
+        if not self._was_misled(sidecar, peer, since=age - self._recent_seconds):
             raise Violation("needless verdict", f"{sidecar} is stale for {peer}, but has missed no delete")
         self._excuse(Excuse.WRONG_CLOCK)
+
+    def _was_misled(self, *sidecars, since):
+        return any(self._truths[sidecar].misled_until >= since for sidecar in sidecars)
 
     def _may_have_missed_delete(self, heard, peer):
         """Returns whether `peer` knows of a time long ago in which a pod had the map, and which `heard` lacks."""
@@ -283,7 +292,7 @@ class Checks:
 
     def _excuse_for_return(self, sidecar, key):
         (deleted, maps), age, holders = self._deletes[key], self._timeline.age, self._holders[key]
-        if min(begin for begin, _ in holders.values()) <= self._wrong_clock_until:
+        if key in self._mistimed:
             return Excuse.WRONG_CLOCK
         if age - deleted < self._tombstone_seconds - 1:
             return None
@@ -293,6 +302,8 @@ class Checks:
             return Excuse.RETURN_FROM_OTHER_MAP
         if key not in self._truths[sidecar].copy.settled_deletes:
             return Excuse.RETURN_TO_SINGLE_POD
+        if self._was_misled(sidecar, sidecar.peer, since=age - self._recent_seconds):
+            return Excuse.WRONG_CLOCK  # it has kept the peer from turning stale
 
         def held(holder, at):
             begin, end = holders.get(holder, (0, 0))

@@ -9,6 +9,7 @@ from itertools import count
 from textwrap import shorten
 
 from gossip.observability.logs import Logfmt, faults_log
+from gossip.sync.histories import GRACE_SECONDS
 from tests.simulation.lives.application import Application
 from tests.simulation.lives.checks import Checks, Violation
 from tests.simulation.lives.excuses import Excuse
@@ -21,6 +22,8 @@ from tests.support.outside import settings_with
 EVENTS = 8
 DEATH_CHANCES = {"verdict": 0.4, "copy": 0.04, "handover": 0.06}
 """By step: the chance for each of its pods that it crashes or is deleted just after it."""
+CROWD_SECONDS = 200
+"""The TTL of a crowd's sessions."""
 MAX_SPEED = 50
 """Maximum speed-up of the wall clock while pods can sync, because they must do so often within a tombstone's life."""
 START_SECONDS, CONVERGENCE_SECONDS = 120, 60
@@ -47,6 +50,9 @@ class Life(logging.Handler):
         """Whether faults outlast tombstones among several pods. By chance alone, few lives would have that."""
         if self._has_long_faults:
             choices["TOMBSTONE_TTL"] = rng.choice(["10", "600"])
+        self._has_crowds = seed % 10 == 7
+        if self._has_crowds:
+            choices |= {"TOMBSTONE_TTL": rng.choice(["600", "86400"]), "MAX_STORE_BYTES": "64000"}
         if seed % 3 == 2:
             choices |= {"BOOTSTRAP_POLICY": "strict", "READY_DNS_NAME": "ready"}
         self._settings = settings = settings_with(
@@ -116,6 +122,8 @@ class Life(logging.Handler):
         }
         if self._settings.ready_dns_name:
             weights |= {self._close_peer_port: 3, self._cut_all_power: 1}
+        if self._has_crowds:
+            weights |= {self._log_crowd_in: 4, self._cut_off_idle_pod: 8}
         self._timeline.run(self._rng.choice([2, 12]))
         for event in self._rng.choices([*weights], [*weights.values()], k=EVENTS):
             self._logged_faults.clear()
@@ -126,9 +134,13 @@ class Life(logging.Handler):
                 if self._rng.random() < 0.5:
                     self._heal()
             self._timeline.run(self._rng.choice([1, 3, 10, 10, 30, 100]) * self._rng.random())
+        self._recover()
+
+    def _recover(self):
         self._is_recovering = True
         self._heal()
         self._check_recovery()
+        self._is_recovering = False
 
     # The history
 
@@ -172,6 +184,13 @@ class Life(logging.Handler):
     def _delete_many_keys(self):
         for sidecar in self._deployment.sidecars[:1]:
             self._timeline.call_later(0, partial(self._application.delete_many_keys, sidecar), sidecar)
+
+    def _log_crowd_in(self):
+        """Leaves sessions that expire during the next events."""
+        for pod in self._at_most_one_pod():
+            if pod.is_ready and pod.sidecar.bootstrap.reads.is_open and not pod.machine.is_paused:
+                self._note(pod.sidecar, "logs a crowd in")
+                self._application.log_crowd_in(pod.sidecar, self._rng.choice([10, CROWD_SECONDS]))
 
     def _run_job(self):
         """Runs a Job beside busy pods, for longer than the two grace periods after which its syncs count."""
@@ -238,6 +257,27 @@ class Life(logging.Handler):
         machine = self._some_machine("is cut off from the others" + ("" if reaches_dns else ", and from DNS"))
         machine.is_cut_off, machine.reaches_dns, machine.silent_until = True, reaches_dns, math.inf
 
+    def _cut_off_idle_pod(self):
+        """A crowd's sessions expire at one of two pods, while the other renews them."""
+        application, deployment = self._application, self._deployment
+        deployment.replicas = 2
+        self._note("operator", "scales to 2")
+        self._recover()
+        self._pass_time(2 * GRACE_SECONDS, self._max_speed)
+        if not deployment.is_settled or deployment.pods[0].machine is deployment.pods[1].machine:
+            return
+        serving, idle = self._rng.sample(deployment.pods, 2)
+        self._note(serving.sidecar, f"logs a crowd in, and gets the users of {idle.sidecar}")
+        crowd, application.idle_pod = application.log_crowd_in(serving.sidecar, CROWD_SECONDS), idle
+        self._timeline.run(5)
+        self._note(f"machine {idle.machine.name}", "is cut off from the others")
+        idle.machine.is_cut_off, idle.machine.silent_until, idle.machine.faulty_until = True, math.inf, math.inf
+        for _ in range(self._rng.choice([4, 8])):
+            application.renew(serving.sidecar, crowd, CROWD_SECONDS)
+            self._pass_time(CROWD_SECONDS * 0.7, self._max_speed)
+        application.idle_pod = None
+        self._recover()
+
     def _close_one_way(self):
         machine = self._some_machine("accepts no connections from the others")
         machine.accepts_connections, machine.silent_until = False, math.inf
@@ -271,10 +311,8 @@ class Life(logging.Handler):
         lead = self._rng.choice([-7200, 7200, 2 * 86400, 2 * 86400])
         machine = self._some_machine(f"has its clock moved by {lead} s")
         machine.clock_lead = lead
-        self._checks.on_wrong_clock()
         self._pass_time(min(self._rng.choice([3, 300, 300]), 2 * self._settings.tombstone_ttl), self._max_speed)
         machine.clock_lead = 0
-        self._checks.on_wrong_clock()
         self._note(f"machine {machine.name}", "has the right time again")
 
     def _slow_down(self):

@@ -4,6 +4,7 @@ from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.tombstones import Tombstones
+from gossip.store.retention.unsynced import UnsyncedChanges
 from gossip.sync.bootstrap.copying import Copy
 from gossip.sync.bootstrap.joining import Sources
 from gossip.sync.bootstrap.phases import Bootstrap
@@ -47,12 +48,17 @@ def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
 
 @fault
 def own_writes_are_doubted(patch, create=Doubt.__init__):
-    patch(Doubt, "__init__", lambda doubt, store, _, others_until: create(doubt, store, NEVER, others_until))
+    patch(Doubt, "__init__", lambda doubt, store, _, others_until: create(doubt, store, {}, others_until))
+
+
+@fault
+def idle_pod_makes_peers_stale(patch):
+    patch(UnsyncedChanges, "gc_ceiling", lambda *_: NEVER)
 
 
 @fault
 def ready_after_a_verdict(patch):
-    patch(Bootstrap, "restart", lambda _: None)
+    patch(Bootstrap, "restart", lambda *_, **__: None)
 
 
 @fault
