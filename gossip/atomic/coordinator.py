@@ -165,13 +165,13 @@ class LocalNode:
 
 def healthy_peers(peers: Membership, with_copying: bool = False) -> list[Address]:
     """Returns the running peers whose latest request has not failed; by default not those that are copying the map."""
-    running = peers.presumed_alive() if with_copying else peers.awaited()
+    running = peers.view().presumed_alive if with_copying else peers.view().awaited
     return [address for address in running.values() if not peers[address].failures]
 
 
 def is_majority(nodes: int, peers: Membership) -> bool:
     """Whether this many nodes are more than half of the cluster."""
-    return nodes - 1 >= MAJORITY.required_acks(peers.roster())
+    return nodes - 1 >= MAJORITY.required_acks(peers.view().roster)
 
 
 class Coordinator:
@@ -321,7 +321,7 @@ class Coordinator:
         failure: type[AtomicFailed] = OutOfTime
         has_retried = False
         while node.now() < self._deadline:
-            voters, running = self._voters(), node.peers.running()
+            voters, running = self._voters(), node.peers.view().running
             # If several nodes asked every participant at once, they would block each other. So they first race at one
             # participant, the one with the lowest node ID.
             asks_one = self._is_contended and not self._asked and len(voters) > 1
@@ -337,7 +337,7 @@ class Coordinator:
                 continue
             if asks_one or len(replies) < len(voters) or not self._merge(answers):
                 continue
-            grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.size()
+            grants, self._cluster_size = {reply.node_id for reply in answers}, 1 + node.peers.view().size
             self._delta_peers = [peer for peer, reply in replies.items() if peer and reply and reply.accepts_deltas]
             self._skipped_peers = [
                 address
@@ -370,7 +370,7 @@ class Coordinator:
         if self._needs_majority and not self._is_majority([None, *voters]):
             voters = healthy_peers(peers, with_copying=True)
         if not self._is_majority([None, *voters]):
-            voters = peers.known() if self._needs_majority else [*peers.awaited().values()]
+            voters = [*peers.view().known] if self._needs_majority else [*peers.view().awaited.values()]
         return [None, *voters]
 
     def _is_majority(self, nodes: Collection[object]) -> bool:
@@ -381,7 +381,7 @@ class Coordinator:
 
     def _roster(self) -> Roster:
         # Nodes that have joined since the reservation could not vote, so they don't raise the majority.
-        roster = self._node.peers.roster()
+        roster = self._node.peers.view().roster
         return roster._replace(size=self._cluster_size - 1) if roster.size >= self._cluster_size else roster
 
     def _has_new_failure(self, replies: Replies) -> bool:
@@ -470,7 +470,7 @@ class Coordinator:
         replies: Replies = {None: own}
         awaited = {*healthy_peers(node.peers)}
         awaited.update(address for address in self._asked if address and self._node_id_of(address) in grants)
-        others = {address for address in (*self._asked, *node.peers.push_targets()) if address} - awaited
+        others = {address for address in (*self._asked, *node.peers.view().push_targets) if address} - awaited
         while (awaited or others) and node.now() < deadline:
             replies |= yield Ask(request, keys, awaited, others, deadline, self._shown_time, bases)
             # Repeat the commit for nodes that have joined meanwhile: they may have copied the map before this write.

@@ -123,7 +123,7 @@ class Folder:
 
     def _follow_nodes(self) -> None:
         own_id = self._store.node_id
-        nodes = {own_id, *(node for node in self._peers.awaited() if isinstance(node, int))}
+        nodes = {own_id, *(node for node in self._peers.view().awaited if isinstance(node, int))}
         owners_seen = self._store.counters.owners_seen
         if nodes != self._nodes or owners_seen != self._shard_owners_seen:
             self._nodes, self._shard_owners_seen, self._retry_seconds = nodes, owners_seen, 1.0

@@ -23,7 +23,7 @@ class KeyspaceLayer:
         self.replica = ReplicaKeyspace(store, reads, locks)
         self.atomic = AtomicCommands(store, locks, sync, context.metrics, context.rng)
         self.executor = executor = Executor(self.replica, self.atomic, reads, sync.peers, settings.atomic_counters)
-        self.new_write_record = partial(WriteRecord, store, sync.replicator.replicate, sync.peers.size)
+        self.new_write_record = partial(WriteRecord, store, sync.replicator.replicate, lambda: sync.peers.view().size)
         ask_peers = partial(sync.client.ask_stats, settings.cluster_name, store.node_id)
         self.protection = Protection(store, settings, ask_peers)
         self.converter = Converter(store, executor, self.new_write_record(), self.protection, settings.gossip_interval)

@@ -60,7 +60,9 @@ class SyncLayer:
         self.metadata = Metadata(store, bootstrap, settings)
         self.protocol = protocol = PeerProtocol(store, self.metadata, rng, network.message_budget)
         self.broker = Broker(
-            store, is_alone=lambda: bootstrap.reads.is_open and not peers.known(), is_ready=lambda: bootstrap.is_ready
+            store,
+            is_alone=lambda: bootstrap.reads.is_open and not peers.view().known,
+            is_ready=lambda: bootstrap.is_ready,
         )
         self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
 
@@ -105,7 +107,7 @@ class SyncLayer:
             discovery.refresh_now(seconds_until(lookups_end, self._now))
         self.pauses.stop(timeout=0)
         self.broker.leave()
-        if self.peers.presumed_alive():
+        if self.peers.view().presumed_alive:
             self.bootstrap.reads.hold_for_stop()
 
     def hand_over(self, deadline: MonotonicSeconds) -> None:

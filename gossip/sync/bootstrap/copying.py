@@ -115,7 +115,7 @@ class Copy:
         )
         # The addresses are read last. Otherwise, a lookup that ends in between could end the copy although it has just
         # found a peer.
-        return decide([self._finding(address) for address in sorted(self._peers.known())], situation)
+        return decide([self._finding(address) for address in sorted(self._peers.view().known)], situation)
 
     def blindness(self) -> Blindness | None:
         """Returns why discovery can't tell whether peers exist; None if it can, or the policy is not strict."""
@@ -126,7 +126,7 @@ class Copy:
         """Returns the pods in the ready list that were not asked yet, or have not answered the latest request."""
         if not (listed := self._listed_as_ready()):
             return []
-        answered = {address.host for address in self._peers.known() if self._has_answered(address)}
+        answered = {address.host for address in self._peers.view().known if self._has_answered(address)}
         return sorted(at for at in listed if at.host not in answered and not self._peers.is_own(at))
 
     def _listed_as_ready(self) -> Sequence[Address]:
@@ -134,7 +134,7 @@ class Copy:
         if not self._ready_pods:
             return ()
         is_failing = self._ready_pods.failure  # first, because a lookup sets it last
-        return self._ready_pods.addresses or (self._peers.known() if is_failing else ())
+        return self._ready_pods.addresses or (self._peers.view().known if is_failing else ())
 
     def _has_answered(self, address: Address) -> bool:
         says_starting = self._finding(address).verdict is Verdict.STARTING_REFUSER
@@ -144,7 +144,7 @@ class Copy:
         """Returns the reason for waiting. Older peers read its first 300 bytes, and look there for `this node`."""
         if not (self._ready_pods and self._ready_pods.addresses):
             cause = "gives no answer, and DNS does not answer for READY_DNS_NAME, so the pod may be ready"
-        elif address.host not in {peer.host for peer in self._peers.known()}:
+        elif address.host not in {peer.host for peer in self._peers.view().known}:
             cause = "READY_DNS_NAME lists, but SERVICE_DNS_NAME does not; both Services must be headless and select it"
         else:
             cause = (
@@ -189,13 +189,13 @@ class Copy:
         return bool(self.shortfalls) and any(self._is_too_large.get(at) for at in self._running())
 
     def _running(self) -> list[Address]:
-        return [at for at in self._peers.known() if self._peers[at].is_leaving or not self._peers[at].is_dead_or_left]
+        return [at for at, peer in self._peers.view().peers.items() if peer.is_leaving or not peer.is_dead_or_left]
 
     def _turn(self, address: Address) -> float:
         return self._asked_at.get(address, -math.inf) if self.has_failed(address) else -math.inf
 
     def _any_node_answers(self) -> bool:
-        return self._has_met_peer or self._peers.includes_self()
+        return self._has_met_peer or self._peers.view().includes_self
 
     def _finding(self, address: Address) -> Finding:
         peer, finding = self._peers[address], self._findings.get(address)
@@ -222,7 +222,7 @@ class Copy:
         fresh_from = self._now() - FRESH_VERDICT_SECONDS
         outdated = {
             address
-            for address in self._peers.known()
+            for address in self._peers.view().known
             if self._strict
             and self._asked_at.get(address, math.inf) < fresh_from
             and self._finding(address).verdict in (Verdict.DEAD, Verdict.NO_MAP)
@@ -322,7 +322,7 @@ class Copy:
 
     def give_up(self, has_waited: bool) -> None:
         """Records whose maps this node lacks, as it ends the copy without a complete map."""
-        findings = {at: self._finding(at) for at in self._peers.known()}
+        findings = {at: self._finding(at) for at in self._peers.view().known}
         missed = {at for at, each in findings.items() if (has_waited or each.cause) and each.verdict not in _MAPLESS}
         missed.update(filter(None, (self._source, *self._signs)))
         for address in sorted(missed):

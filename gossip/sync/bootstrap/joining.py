@@ -91,7 +91,7 @@ class Join:
             reason = f"the peer at {address} refuses this node: {refusal} {STRICT}"
             return f"{COPIED}, but {reason}" if self._sources.ready else reason
         has_only_leaving_sources = self._sources.leaving and not self._sources.staying
-        if has_only_leaving_sources and seconds < search_seconds(self._discoveries, self._peers.includes_self()):
+        if has_only_leaving_sources and seconds < search_seconds(self._discoveries, self._peers.view().includes_self):
             return f"{COPIED} from a stopping peer, and is looking for other new nodes"
         return None
 
@@ -103,7 +103,7 @@ class Join:
 
     def unjoined_peers(self) -> list[Address]:
         """Returns the peers that this node must still join."""
-        peers = [*self._peers.presumed_alive().values(), *self._refusals()]
+        peers = [*self._peers.view().presumed_alive.values(), *self._refusals()]
         if self._sources.ready and self._now() - self._began < UNREACHABLE_JOIN_SECONDS:
             peers += self._peers.unreachable()
         skipped = self._joined | self._excused

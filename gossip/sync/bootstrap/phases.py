@@ -128,7 +128,7 @@ class Bootstrap:
         `DNS_LAG_SECONDS`.
         """
         is_new = not self.is_ready or self._now() - self._began < DNS_LAG_SECONDS
-        return is_new and not self._peers.includes_self()
+        return is_new and not self._peers.view().includes_self
 
     def next_peer(self) -> Address | None:
         """Returns the peer with which the bootstrap should sync next; None if it needs none."""

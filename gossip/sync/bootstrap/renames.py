@@ -111,7 +111,7 @@ class RenameGuard:
         peers, is_stalled = self._peers, self._now() < self._stalled_until
         addresses = (
             address
-            for address in peers.known()
+            for address in peers.view().known
             if peers[address].is_of_other_cluster or (is_stalled and peers[address].state is not State.ALIVE)
         )
         return sorted(addresses, key=lambda address: address != self._holder)

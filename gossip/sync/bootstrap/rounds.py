@@ -8,7 +8,7 @@ from gossip.sync.bootstrap.phases import Bootstrap, Phase
 from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.readiness import Readiness
 from gossip.sync.peers.silence import SILENCE_SECONDS
-from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
+from gossip.sync.round.initiator import EXCHANGE_SECONDS, PROBE_SECONDS, Initiator
 from gossip.sync.wire.messages import OTHER_CLUSTER_ADVICE, OtherCluster, PeerFault, State, SyncResult
 
 MAX_INTERVAL_SECONDS = 1.0
@@ -41,7 +41,7 @@ class BootstrapRounds:
         """Runs one round. Returns the result of its last sync; None if there is no peer or the sync failed."""
         bootstrap = self._bootstrap
         chosen = bootstrap.next_peer()
-        address, timeout = chosen or self._peers.pick(), self._timeout(chosen) if chosen else REQUEST_SECONDS
+        address, timeout = chosen or self._peers.pick(), self._timeout(chosen) if chosen else EXCHANGE_SECONDS
         result = self._initiator.sync(address, timeout, on_fault=partial(self._on_fault, address)) if address else None
         if address and result and result.peer and result.peer.leaving and not bootstrap.is_ready:
             # A leaving peer takes no writes, but its answer to a join names the other nodes that have copied its map.
@@ -75,11 +75,11 @@ class BootstrapRounds:
         if unjoined := self._bootstrap.peers_to_join():
             return JOIN_RETRY_SECONDS if all(map(self._peers.failed_recently, unjoined)) else FAST_RETRY_SECONDS
         address = self._bootstrap.next_peer()
-        is_retry = self._bootstrap.has_failed(address) if address else self._peers.known()
+        is_retry = self._bootstrap.has_failed(address) if address else self._peers.view().known
         return min(interval, MAX_INTERVAL_SECONDS) if is_retry else FAST_RETRY_SECONDS
 
     def _timeout(self, address: Address) -> float:
         """Returns the first request's timeout. It is short, so that silent peers don't use up the time limits."""
         if self._peers[address].state is State.UNREACHABLE:
             return PROBE_SECONDS
-        return REQUEST_SECONDS if self._peers.failed_recently(address) else SILENCE_SECONDS
+        return EXCHANGE_SECONDS if self._peers.failed_recently(address) else SILENCE_SECONDS

@@ -20,7 +20,7 @@ import hashlib
 import math
 import secrets
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from gossip.bounded import BoundedDict
 from gossip.parsing.address import Address
@@ -97,7 +97,7 @@ class PeerAdmission:
         self._now = now
         self._fetch = fetch
         self._lock = threading.Lock()
-        self._hosts: dict[str, Address] = {}
+        self._hosts: Mapping[str, Address] = {}
         """The peers' addresses by IP address, as the membership had them at `_checked_at`."""
         self._checked_at = self._refreshed_at = -math.inf
         self._former: BoundedDict[str, tuple[Address, float]] = BoundedDict(_MAX_HOSTS)
@@ -175,7 +175,7 @@ class PeerAdmission:
 
         A peer still counts for `GRACE_SECONDS` after it has left the membership.
         """
-        hosts, now = self._peers.verified_hosts(), self._now()
+        hosts, now = self._peers.view().verified_hosts, self._now()
         if hosts is not self._hosts:
             with self._lock:
                 for gone in self._hosts.keys() - hosts.keys():

@@ -49,7 +49,7 @@ from gossip.bounded import BoundedDict
 from gossip.parsing.address import Address
 from gossip.sync.peers import health
 from gossip.sync.peers.member import DNS_LAG_SECONDS, Member
-from gossip.sync.peers.membership_view import MembershipView, Roster
+from gossip.sync.peers.membership_view import MembershipView
 from gossip.sync.peers.overview import Overview, overview_of
 from gossip.sync.peers.peer_stats import PeerStatsTable
 from gossip.sync.wire.messages import Newcomer, NodeMeta, State
@@ -143,66 +143,49 @@ class Membership:
         answer."""
         self._is_copying: BoundedDict[int | None, bool] = BoundedDict(_MAX_REMEMBERED_NODES)
         """By node ID, because a message may come before its sender's address is known."""
-        self._view = MembershipView(listed=(), peers={}, removed={}, own=(), copying=(), now=0.0, valid_until=-math.inf)
+        self._view: MembershipView | None = None
+        """None if the membership table has changed since `_last_view` was built."""
+        self._last_view = MembershipView((), peers={}, removed={}, own_until={}, copying=(), now=0, valid_until=0)
 
     # Queries
 
-    def addresses(self) -> Sequence[Address]:
-        """Returns all peer addresses in the membership table, including any that lead to this node itself."""
-        return self._current_view().addresses
+    def view(self) -> MembershipView:
+        """Returns an immutable snapshot of the membership table, after applying discovery's result and the timeouts."""
+        listed, view = self._discover(), self._view
+        if view and (listed is view.listed or listed == view.listed) and self._now() < view.valid_until:
+            return view
+        with self._lock:
+            return self._rebuild_view()
+
+    @property
+    def version(self) -> object:
+        """The membership table's version; compare it with `is`. Unlike `view`, it asks neither clock nor discovery."""
+        return self._view or object()
 
     def __contains__(self, address: Address) -> bool:
         return address in self._peers
 
-    def known(self) -> list[Address]:
-        """Returns the addresses of all peers, in any state, without the addresses of this node itself."""
-        return [*self._current_view().peers]
-
-    def shown(self) -> dict[Address, Member]:
-        """Returns the records that reports show, by address.
-
-        They include the failing peers that were removed but still count for majorities, because DNS may not list a
-        lost pod yet. They leave out an address that has led to this node itself, also after `SELF_SECONDS`, unless
-        another node has answered there since.
-        """
-        view = self._current_view()
-        peers = {at: peer for at, peer in view.peers.items() if at not in self._own_until or peer.has_answered}
-        return peers | {address: peer for address, peer in view.removed.items() if peer.fault}
-
     def count_shown(self) -> int:
-        """Returns the number of addresses in `shown`, without the removed ones."""
-        return sum(address in self for address in self.shown())
+        """Returns the number of addresses that reports show, without the removed ones."""
+        return sum(address in self for address in self.view().shown)
 
     def overview(self) -> Overview:
         """Returns the health and the stats of all peers."""
-        return overview_of(self.shown(), self.stats)
-
-    def verified_hosts(self) -> dict[str, Address]:
-        """Returns, by IP address, the addresses that discovery lists or at which a node of this cluster has answered.
-        The result stays the same object until the membership changes."""
-        return self._current_view().verified_hosts
+        return overview_of(self.view().shown, self.stats)
 
     def addresses_of(self, node_id: int | None) -> list[Address]:
         """Returns the known addresses of the node with this ID; an empty list for None."""
-        return [] if node_id is None else self._current_view().by_node.get(node_id, [])
+        return [] if node_id is None else self.view().by_node.get(node_id, [])
 
     def passing_refusals(self) -> dict[Address, str]:
         """Returns the cause for each peer that has refused the latest request, but will accept a later one."""
-        peers = self._current_view().peers
+        peers = self.view().peers
         lasting = (State.REJECTED, State.LEFT)
         return {address: peer.refusal for address, peer in peers.items() if peer.refusal and peer.state not in lasting}
 
     def unreachable(self) -> list[Address]:
         """Returns the addresses that the network or a proxy can't reach."""
-        return [address for address, peer in self._current_view().peers.items() if peer.is_unreachable]
-
-    def callers(self) -> dict[int | Address, Address]:
-        """Returns one address of each peer from which requests may come, by node ID; by address if that is unknown."""
-        return self._current_view().callers
-
-    def includes_self(self) -> bool:
-        """Returns whether discovery lists an address of this node itself."""
-        return self._current_view().includes_self
+        return [address for address, peer in self.view().peers.items() if peer.is_unreachable]
 
     def is_own(self, address: Address) -> bool:
         """Returns whether an address leads to this node itself."""
@@ -211,7 +194,7 @@ class Membership:
     def pick(self) -> Address | None:
         """Returns a random peer for a gossip round, preferring peers without recent failures; None if there is no
         peer."""
-        view, now = self._current_view(), self._now()
+        view, now = self.view(), self._now()
         while view.gossip_targets:
             address = self._rng.choice(view.gossip_targets)
             if self._rng.random() < view.peers[address].weight(now):
@@ -220,76 +203,40 @@ class Membership:
 
     def pick_alive(self) -> Address | None:
         """Returns a random peer that has answered its latest request; None if there is none."""
-        alive = [address for address, peer in self._current_view().peers.items() if peer.state is State.ALIVE]
+        alive = [address for address, peer in self.view().peers.items() if peer.state is State.ALIVE]
         return self._rng.choice(alive) if alive else None
 
     def pick_probe_target(self) -> Address | None:
         """Returns a random address that is unreachable or has left, to probe whether it is back; None if there is
         none."""
-        targets = self._current_view().probe_targets
+        targets = self.view().probe_targets
         return self._rng.choice(targets) if targets else None
-
-    @property
-    def view(self) -> object:
-        """An opaque version of the membership table. Compare it with `is`: it stays the same object until the table
-        changes."""
-        return self._view if not self._view.is_invalidated else object()
-
-    def push_targets(self, except_node: int | None = None) -> list[Address]:
-        """Returns one address of each peer that gets pushes now, which is each peer that is not in backoff. Leaves out
-        the node with the ID `except_node`."""
-        receivers = self._current_view().push_targets
-        if except_node is None or except_node not in receivers:
-            return [*receivers.values()]
-        return [address for node, address in receivers.items() if node != except_node]
-
-    def awaited(self) -> dict[int | Address, Address]:
-        """Returns one address of each node that `wait=all` writes wait for, by node ID; by address if the ID is
-        unknown."""
-        return self._current_view().awaited
-
-    def presumed_alive(self) -> dict[int | Address, Address]:
-        """Returns what `awaited` does, and the nodes that it leaves out because they are copying."""
-        return self._current_view().presumed_alive
 
     def is_copying(self, address: Address) -> bool:
         """Returns whether the node at an address is copying the map."""
-        return self[address].node_id in self._current_view().copying
-
-    def roster(self) -> Roster:
-        """Returns the peers by which a write's acks are judged now."""
-        return self._current_view().roster
-
-    def running(self) -> dict[int | Address, Address]:
-        """Returns one address of each known node that may serve reads, also if it is silent, by node ID."""
-        return self._current_view().running
-
-    def size(self) -> int:
-        """Returns the number of peers that count for a majority: all that have not left, including recently removed
-        peers that may be behind a network partition."""
-        return self._current_view().size
+        return self[address].node_id in self.view().copying
 
     def is_alone(self) -> bool:
         """Returns whether this node has no peers, not even unreachable ones, so that `all` and `majority` need no ack.
 
         Cheap enough to call for each write.
         """
-        return not self._current_view().size
+        return not self.view().size
 
     def has_all_peers(self) -> bool:
         """Returns whether this node reaches each peer that may have writes of its own: all peers are healthy, none is
         leaving, and none has vanished within `VANISHED_SECONDS`."""
-        view = self._current_view()
+        view = self.view()
         return view.healthy >= view.possibly_running and self._now() > self._former_peer_may_run_until
 
     def node_count(self) -> int:
         """Returns the number of this node and its peers that count for a majority and may be running."""
-        return 1 + self._current_view().possibly_running
+        return 1 + self.view().possibly_running
 
     def newcomers(self, except_node: int) -> list[Newcomer]:
         """Returns the nodes that joined within `DNS_LAG_SECONDS`, to be named to the joining node `except_node`, which
         may not find them in DNS yet."""
-        since, peers = self._now() - DNS_LAG_SECONDS, self._current_view().peers
+        since, peers = self._now() - DNS_LAG_SECONDS, self.view().peers
         return [
             Newcomer(peer.node_id, address.host)
             for address, peer in peers.items()
@@ -300,14 +247,14 @@ class Membership:
         """Returns peers to ping, in random order: those that have never answered this node and aren't being skipped
         after failures. Returns at most the announcement limit (`MAX_ANNOUNCED_PEERS`) minus the peers that have
         answered."""
-        view = self._current_view()
-        unprobed = [address for address in view.push_targets.values() if not view.peers[address].has_answered]
+        view = self.view()
+        unprobed = [address for address in view.push_targets if not view.peers[address].has_answered]
         answered = sum(peer.has_answered for peer in view.peers.values()) if unprobed else 0
         return self._rng.sample(unprobed, min(len(unprobed), max(0, MAX_ANNOUNCED_PEERS - answered)))
 
     def best_first(self) -> list[Address]:
         """Returns all peers, healthy ones first, otherwise in random order."""
-        peers, now = self._current_view().peers, self._now()
+        peers, now = self.view().peers, self._now()
         return sorted(peers, key=lambda address: (-peers[address].weight(now), self._rng.random()))
 
     def __getitem__(self, address: Address) -> Member:
@@ -337,13 +284,13 @@ class Membership:
     def any_is_suspect(self) -> bool:
         """Returns whether any peer is suspect: it accepts connections, but its latest request failed, maybe from
         overload."""
-        return any(peer.state is State.SUSPECT for peer in self._current_view().peers.values())
+        return any(peer.state is State.SUSPECT for peer in self.view().peers.values())
 
     # Recording requests and messages
 
     def succeeded(self, address: Address, node_id: int) -> None:
         """Records that the node `node_id` of this cluster answered a request to the address."""
-        peer = self._current_view().peers.get(address)
+        peer = self.view().peers.get(address)
         is_known = peer and peer.node_id == node_id and peer.state is State.ALIVE
         if peer and is_known and peer.unlisted_since is None:
             return  # fast path: the peer is already recorded as alive
@@ -354,7 +301,7 @@ class Membership:
             if peer and peer.unlisted_since is not None and peer.node_id not in (None, node_id):
                 # Another node has taken over this address, which discovery doesn't list, so the old peer is removed.
                 self._remove(address)
-                self._view.invalidate()
+                self._view = None
             else:
                 self._update_member(address, lambda peer: peer.answered(node_id, now))
 
@@ -385,7 +332,7 @@ class Membership:
             if was_copying is not False:
                 self._is_copying[node_id] = is_copying
             if was_copying or is_copying:
-                self._view.invalidate()
+                self._view = None
 
     def heard(self, sender: NodeMeta, host: str, only_asks_id: bool = False) -> None:
         """Records an incoming message from the IP address `host`: its sender is running, joining or leaving.
@@ -396,7 +343,7 @@ class Membership:
         """
         if not only_asks_id:
             self.note_phase(sender.node_id, sender.is_copying)
-        view = self._current_view()
+        view = self.view()
         if sender.node_id in view.alive_node_ids and not (sender.leaving or sender.joining):
             # Fast path: the sender is already recorded as alive.
             return
@@ -404,7 +351,7 @@ class Membership:
             self._assume_peer_runs_for(LEAVING_SECONDS)
         if removed := view.removed_by_node.get(sender.node_id):
             self._heard_from_removed(sender, removed)
-            view = self._current_view()
+            view = self.view()
         # The IP address that the sender advertises is preferred to the connection's source address, unless only the
         # source address is known to lead to a node.
         if sender.host and (sender.host in view.verified_hosts or host not in view.verified_hosts):
@@ -442,16 +389,16 @@ class Membership:
             for address in addresses:
                 if sender.leaving:
                     self._removed.pop(address, None)
-                    self._view.invalidate()
+                    self._view = None
                 elif (peer := self._removed.get(address)) and peer.has_answered:
                     peer = peer.heard(sender.node_id, joining=False, now=self._now())
                     if peer.is_presumed_alive:
                         self._peers.setdefault(address, peer)
-                        self._view.invalidate()
+                        self._view = None
 
     def introduce(self, newcomer: Newcomer) -> None:
         """Adds a recently joined node that a peer has named, unless its host or node ID is already known."""
-        view = self._current_view()
+        view = self.view()
         if newcomer.host not in view.by_host and newcomer.node_id not in view.by_node:
             self._introduce(newcomer.node_id, newcomer.host)
 
@@ -461,26 +408,17 @@ class Membership:
             if address not in self._own_until:
                 log.info("this address leads to this node itself", extra={"address": address})
             self._own_until[address] = self._now() + SELF_SECONDS
-            self._view.invalidate()
+            self._view = None
 
     # Maintaining the membership table
-
-    def _current_view(self) -> MembershipView:
-        """Returns the current snapshot of the membership table. Rebuilds it first if it has expired or discovery has
-        changed."""
-        listed, view = self._discover(), self._view
-        if (listed is view.listed or listed == view.listed) and self._now() < view.valid_until:
-            return view
-        with self._lock:
-            return self._rebuild_view()
 
     def _rebuild_view(self) -> MembershipView:
         """Applies the latest discovery result and timeouts to the membership table, and returns a new snapshot of the
         table. The caller holds the lock."""
         listed, now = self._discover(), self._now()
-        has_changed = listed != self._view.listed
+        has_changed = listed != self._last_view.listed
         if has_changed:
-            new = Member(is_younger=self._view.includes_self)
+            new = Member(is_younger=self._last_view.includes_self)
             found = {address: self._peers.get(address, new)._replace(unlisted_since=None) for address in listed}
             for address in (found.keys() & self._removed.keys()) - self._peers.keys():
                 found[address] = new._replace(fault=self._removed[address].fault)  # it is failing until it answers
@@ -508,15 +446,14 @@ class Membership:
             if peer.failures:
                 change_times.append(peer.backoff_until)
         change_times += self._expire_removed(now, is_dns_current=has_changed or not self._discovery_fails())
-        own = [address for address, until in self._own_until.items() if until > now]
         until = min((time for time in change_times if time > now), default=math.inf)
         nodes = (peer.node_id for peer in (*self._peers.values(), *self._removed.values()))
         copying = {node for node in nodes if self._is_copying.get(node)}
-        self._view = MembershipView(
+        self._view = self._last_view = MembershipView(
             listed=listed,
             peers=self._peers,
             removed=self._removed,
-            own=own,
+            own_until=self._own_until,
             copying=copying,
             now=now,
             valid_until=until,
@@ -562,12 +499,12 @@ class Membership:
     def _update_member(self, address: Address, change: Callable[[Member], Member]) -> None:
         """Replaces the membership record of an address by `change(record)`. Does nothing if the address is unknown."""
         with self._lock:
-            self._current_view()
+            self.view()
             before = self._peers.get(address)
             after = change(before) if before else None
             if before and after and after is not before:
                 self._peers[address] = after
-                self._view.invalidate()
+                self._view = None
                 self._log_transition(address, before, after)
 
     def _log_transition(self, address: Address, before: Member, after: Member) -> None:
@@ -576,7 +513,7 @@ class Membership:
         health.log_change(address, before, after, was_removed_as_down)
         if after.state is State.ALIVE:
             self._is_isolated = False
-        elif not (self._is_isolated or after.is_presumed_alive or self.presumed_alive()):
+        elif not (self._is_isolated or after.is_presumed_alive or self.view().presumed_alive):
             peers = (*self._peers.values(), *self._removed.values())
             self._is_isolated = any(peer.has_answered and peer.state is not State.LEFT for peer in peers)
             if self._is_isolated:
@@ -598,10 +535,10 @@ class Membership:
                 return
             self._introduced[node_id] = None
             self._peers[address] = Member(node_id=node_id, joined_at=now, unlisted_since=now)
-            self._view.invalidate()
+            self._view = None
 
     def _last_failure(self, address: Address) -> float:
         """Returns the monotonic time of the last failed request to an address: 0 if none failed, infinity if it is no
         peer."""
-        peer = self._current_view().peers.get(address)
+        peer = self.view().peers.get(address)
         return math.inf if peer is None else peer.last_failure

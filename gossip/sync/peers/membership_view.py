@@ -1,10 +1,8 @@
 """A snapshot of the membership table, with the peer lists that gossip rounds, pushes and waiting writes need.
 
-Invariant: the peers of a snapshot never change. `Membership` invalidates the snapshot and builds another one, so that
-readers need no lock.
+Invariant: a snapshot never changes. `Membership` builds another one, so that readers need no lock.
 """
 
-import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
@@ -38,33 +36,47 @@ class MembershipView:
         listed: Sequence[Address],
         peers: dict[Address, Member],
         removed: dict[Address, Member],
-        own: Collection[Address],
+        own_until: Mapping[Address, float],
         copying: Collection[int | None],
         now: float,
         valid_until: float,
     ) -> None:
         """`listed` has the addresses that discovery returned, `removed` the removed peers that still count for
-        majorities, `own` the addresses of this node itself, and `copying` the IDs of the peers that are copying the
-        map. The snapshot is taken at `now` and expires at `valid_until`, both in monotonic seconds."""
+        majorities, `own_until` until when each address of this node itself is skipped, and `copying` the IDs of the
+        peers that are copying the map. The snapshot is taken at `now`. All times are in monotonic seconds."""
         self.listed = listed
         """The addresses that discovery returned when this snapshot of the membership was built."""
         self.valid_until = valid_until
         """The monotonic time at which this snapshot of the membership expires, because a peer's backoff or another
         timeout ends then."""
-        self.is_invalidated = valid_until == -math.inf
-        """Whether the membership table has changed since this snapshot was built."""
-        self.addresses = [*peers]
-        self.peers = peers.copy()
+        self.addresses: Sequence[Address] = [*peers]
+        """All addresses in the membership table, including any that lead to this node itself."""
+        others = peers.copy()
+        for address, until in own_until.items():
+            if until > now:
+                others.pop(address, None)
+        self.peers: Mapping[Address, Member] = others
         """The membership record of each peer address, except for the addresses that lead to this node itself."""
-        for address in own:
-            self.peers.pop(address, None)
         self.removed = {address: peer for address, peer in removed.items() if address not in peers}
         self.copying = copying
         self._now = now
+        self._ever_own = {*own_until}
 
-    def invalidate(self) -> None:
-        """Marks this membership snapshot as outdated, so that `Membership` builds a new one at the next access."""
-        self.is_invalidated, self.valid_until = True, -math.inf
+    @cached_property
+    def known(self) -> Sequence[Address]:
+        """The addresses of all peers, in any state."""
+        return [*self.peers]
+
+    @cached_property
+    def shown(self) -> Mapping[Address, Member]:
+        """The records that reports show.
+
+        They include the failing peers that were removed but still count for majorities, because DNS may not list a
+        lost pod yet. They leave out an address that has ever led to this node itself, unless another node has answered
+        there since.
+        """
+        peers = {at: peer for at, peer in self.peers.items() if at not in self._ever_own or peer.has_answered}
+        return peers | {address: peer for address, peer in self.removed.items() if peer.fault}
 
     @property
     def includes_self(self) -> bool:
@@ -72,31 +84,41 @@ class MembershipView:
         return any(address not in self.peers for address in self.listed)
 
     @cached_property
-    def probe_targets(self) -> list[Address]:
+    def probe_targets(self) -> Sequence[Address]:
         """The addresses that are unreachable or have left. They get no pushes, only an occasional attempt to sync."""
         return [address for address, peer in self.peers.items() if peer.is_probe_only]
 
     @cached_property
-    def gossip_targets(self) -> list[Address]:
+    def gossip_targets(self) -> Sequence[Address]:
         """The candidates for a gossip round: the peers that are neither unreachable nor have left the cluster. If there
         is no such peer, all peers."""
         return [address for address, peer in self.peers.items() if not peer.is_probe_only] or self.probe_targets
 
     @cached_property
-    def push_targets(self) -> dict[int | Address, Address]:
-        """One address of each node that is not in backoff, by node ID; by address if the ID is unknown."""
+    def push_targets(self) -> Sequence[Address]:
+        """One address of each node that gets pushes, because it is not in backoff."""
+        return [*self._push_targets_by_node.values()]
+
+    def push_targets_except(self, node_id: int | None) -> Sequence[Address]:
+        """Returns `push_targets` without the node that has this ID."""
+        if node_id not in self._push_targets_by_node:
+            return self.push_targets
+        return [address for node, address in self._push_targets_by_node.items() if node != node_id]
+
+    @cached_property
+    def _push_targets_by_node(self) -> Mapping[int | Address, Address]:
         now = self._now
         return _one_address_per_node(
             {address: peer for address, peer in self.peers.items() if not peer.failures or peer.backoff_until <= now}
         )
 
     @cached_property
-    def presumed_alive(self) -> dict[int | Address, Address]:
+    def presumed_alive(self) -> Mapping[int | Address, Address]:
         """One address of each node that is presumed alive, by node ID; by address if the ID is unknown."""
         return _one_address_per_node({at: peer for at, peer in self.peers.items() if peer.is_presumed_alive})
 
     @cached_property
-    def awaited(self) -> dict[int | Address, Address]:
+    def awaited(self) -> Mapping[int | Address, Address]:
         """The part of `presumed_alive` that `wait=all` writes wait for."""
         return {node: address for node, address in self.presumed_alive.items() if node not in self.copying}
 
@@ -107,6 +129,7 @@ class MembershipView:
 
     @cached_property
     def roster(self) -> Roster:
+        """The peers by which a write's acks are judged."""
         return Roster(self.size, self.awaited.keys(), self.needs_any_ack)
 
     def _is_new_pod(self, peer: Member) -> bool:
@@ -114,20 +137,20 @@ class MembershipView:
         return is_new and peer.failing_seconds < NEW_POD_SECONDS
 
     @cached_property
-    def running(self) -> dict[int | Address, Address]:
+    def running(self) -> Mapping[int | Address, Address]:
         """One address of each known node that is neither dead, nor has left, nor is copying, by node ID."""
         peers = {at: peer for at, peer in self.peers.items() if peer.node_id is not None and not peer.is_dead_or_left}
         return {node: address for node, address in _one_address_per_node(peers).items() if node not in self.copying}
 
     @cached_property
-    def callers(self) -> dict[int | Address, Address]:
+    def callers(self) -> Mapping[int | Address, Address]:
         """One address of each peer that may be running, or has sent a message since its last answer."""
         peers = {at: peer for at, peer in self.peers.items() if peer.revivals or not peer.is_dead_or_left}
         return _one_address_per_node(peers)
 
     @cached_property
     def size(self) -> int:
-        """The number of peers that count for a majority."""
+        """The number of peers that count for a majority: all that have not left, also the recently removed."""
         return _count_nodes(self._counting)
 
     @cached_property
@@ -155,7 +178,7 @@ class MembershipView:
         return _group((address.host, address) for address in self.peers)
 
     @cached_property
-    def verified_hosts(self) -> dict[str, Address]:
+    def verified_hosts(self) -> Mapping[str, Address]:
         """By IP address, the addresses that discovery lists or at which a node of this cluster has answered."""
         answered = (address for address, peer in self.peers.items() if peer.has_answered)
         return {address.host: address for address in (*answered, *self.listed)}

@@ -93,7 +93,7 @@ class PeerClient:
 
     def read_ack(self, address: Address, push: Message, encoded: bytes) -> Message:
         """Returns a peer's ack of a push, and updates the membership with it. Raises PeerFault."""
-        version, last = self.peers.view, self._last_acks.get(address)
+        version, last = self.peers.version, self._last_acks.get(address)
         if last and last[0] == encoded and last[1] is version:
             return last[2]  # fast path: a healthy peer's acks are byte-identical, so reuse the decoded one
         ack = self._read(address, push, encoded)
@@ -137,13 +137,13 @@ class PeerClient:
 
         The arguments name this node.
         """
-        for address in self.peers.presumed_alive().values():
+        for address in self.peers.view().presumed_alive.values():
             yield self.ask_stats_at(address, cluster, node_id) or {}
 
     def ask_about_silent_addresses(self, cluster: str, node_id: int) -> None:
         """Takes over one peer's verdict on each address that only a peer can explain (`health.py`). Blocks if there is
         such an address. The arguments name this node."""
-        silent = [address for address, peer in self.peers.shown().items() if health.is_unexplained(peer)]
+        silent = [address for address, peer in self.peers.view().shown.items() if health.is_unexplained(peer)]
         if not silent or not (source := self.peers.pick_alive()):
             return
         stats = self.ask_stats_at(source, cluster, node_id) or {}

@@ -20,7 +20,7 @@ class StrandedNodes:
 
     def check(self) -> None:
         """Updates the warning, and logs it if it has changed. Call this each second."""
-        stranded = sorted(self._peers.stats.stranded(self._peers.callers()), key=lambda stats: stats.node_id)
+        stranded = sorted(self._peers.stats.stranded(self._peers.view().callers), key=lambda stats: stats.node_id)
         warning = ""
         if stranded:
             names = ", ".join(f"{stats.sender.name!a} ({stats.node_id:016x})" for stats in stranded[:_NAMED])

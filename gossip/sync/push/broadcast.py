@@ -144,7 +144,7 @@ class Broadcaster:
         }
         # If one node wrote all the entries, it has them already, so this node doesn't forward the push to it.
         only_writer = writers.pop() if len(writers) == 1 else None
-        receivers = self._peers.push_targets(only_writer)
+        receivers = self._peers.view().push_targets_except(only_writer)
         if len(receivers) <= MAX_CHECKED_PEERS and not peers_within(receivers, within):
             return None  # there is no peer to relay to, so don't wake the replicator thread
         self._relayed[within.salt] = None
@@ -173,7 +173,8 @@ class Broadcaster:
         fanout = fanout or (1 if more and within is None else self.fanout)
         waiting = deque(keys)
         while waiting:
-            peers = self._peers.push_targets(except_node)
+            view = self._peers.view()
+            peers = view.push_targets_except(except_node)
             if not peers:
                 return
             message = self._protocol.push_message(waiting)
@@ -183,7 +184,7 @@ class Broadcaster:
             codec.cache_encodings((message,))
             # The last peer of each branch gets the push as it is, and relays it to nobody. But if this node skips any
             # peer because of failures, that last peer may still reach it.
-            last = message if len(self._peers.push_targets()) >= self._peers.size() else None
+            last = message if len(view.push_targets) >= view.size else None
             if last and within is None and len(peers) <= fanout:  # fast path: push directly to every peer
                 yield [Delivery(address, last) for address in peers]
                 continue

@@ -18,7 +18,7 @@ import logging
 import math
 import random
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -123,7 +123,7 @@ class GroupCommit:
 
     def _start(self, writes: list[PendingWrite], now: float) -> None:
         keys = {key: None for write in writes for key in write.keys}
-        wanted, healthy = writes[0].wanted, self._peers.push_targets()
+        wanted, healthy = writes[0].wanted, self._peers.view().push_targets
         targets = self._first_targets(wanted, healthy)
         if len(targets) >= len(healthy):
             self._outbox.discard(keys)
@@ -157,19 +157,19 @@ class GroupCommit:
         codec.cache_encodings(messages)
         return messages
 
-    def _first_targets(self, wanted: WaitSetting, healthy: list[Address]) -> list[Address]:
+    def _first_targets(self, wanted: WaitSetting, healthy: Sequence[Address]) -> Sequence[Address]:
         """Returns the peers to send a new batch of client writes to: all, or in a large cluster twice as many as must
         ack.
 
         `healthy` lists the peers that this node is not skipping because of failed requests.
         """
         if wanted is ALL:
-            targets = [*{*healthy, *self._peers.awaited().values()}]
+            targets = [*{*healthy, *self._peers.view().awaited.values()}]
             if len(targets) >= MAX_LINKS:
                 self._warn_about_size(len(targets))
                 random.shuffle(targets)  # otherwise all nodes would keep idle connections to the same peers
             return targets
-        count = 2 * wanted.required_acks(self._peers.roster())
+        count = 2 * wanted.required_acks(self._peers.view().roster)
         if len(healthy) <= max(self._fanout, count):
             return healthy
         linked = {*healthy}.intersection(self._links.open_addresses())
@@ -213,7 +213,7 @@ class GroupCommit:
     def _update(self, group: _Group) -> None:
         """Releases the clients of a group of writes once it needs no more acks. Drops the group once none of its
         messages is in flight."""
-        roster = self._peers.roster()
+        roster = self._peers.view().roster
         if group.writes and group.wanted.awaits_more(group.acked_by, roster):
             return
         writes, group.writes = group.writes, []
@@ -235,12 +235,12 @@ class GroupCommit:
         self._update(group)
         if not group.writes:
             return
-        candidates = self._peers.awaited().values() if group.wanted is ALL else self._peers.best_first()
+        candidates = self._peers.view().awaited.values() if group.wanted is ALL else self._peers.best_first()
         unasked = [
             address
             for address in candidates
             if address not in group.missing_acks and self._peers[address].node_id not in group.acked_by
         ]
         if group.wanted is not ALL:
-            unasked = unasked[: max(self._fanout, 2 * group.wanted.required_acks(self._peers.roster()))]
+            unasked = unasked[: max(self._fanout, 2 * group.wanted.required_acks(self._peers.view().roster))]
         self._send(group, unasked)

@@ -285,7 +285,7 @@ class Links:
         if is_legacy:
             self._legacy.add(link)
             if self._transport.signs:
-                link.limit_rate(self._client.peers.size() / compat.LEGACY_SIGNED_RATE)
+                link.limit_rate(self._client.peers.view().size / compat.LEGACY_SIGNED_RATE)
         else:
             self._legacy.discard(link)
             link.lift_rate_limit()
@@ -366,7 +366,7 @@ class Links:
     def _is_crowded(self) -> bool:
         """Whether the peers' connection limits don't allow an open link from each node to each other node."""
         has_legacy_peer = any(link.last_ack > -math.inf for link in self._legacy)
-        return self._client.peers.size() > (compat.MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
+        return self._client.peers.view().size > (compat.MAX_LEGACY_PEERS if has_legacy_peer else MAX_LINKS)
 
     def _connect(self, link: Link) -> None:
         self._connecting.add(link)

@@ -251,7 +251,7 @@ class Pusher:
 
     @property
     def _needs_relays(self) -> bool:
-        return len(self._peers.push_targets()) > self._broadcaster.fanout
+        return len(self._peers.view().push_targets) > self._broadcaster.fanout
 
     def _due_at(self, now: MonotonicSeconds) -> MonotonicSeconds:
         """Returns when the next push may start."""
@@ -284,7 +284,7 @@ class Pusher:
         self._pacer.charge(now, pace.tokens)
         if not self._broadcaster.fanout:
             self._held_until = max(self._held_until, now + GOSSIP_ONLY_PAUSE)
-        elif not self._peers.push_targets() and not self._outbox.has_backlog:
+        elif not self._peers.view().push_targets and not self._outbox.has_backlog:
             self._held_until = max(self._held_until, now + ALONE_PAUSE)
         # A single write is seldom followed by another within the pause, so the next write has to wake the thread.
         self.is_scheduled = pace is not ONE_KEY
@@ -294,7 +294,7 @@ class Pusher:
         # A stopping node may run out of time, so it sends its latest writes first.
         broadcast = self._start_own(keys[::-1] if self.is_draining else keys, more=is_bulk)
         first = broadcast.deliveries
-        if first and (len(first) < len(self._peers.push_targets()) or len(first[0].message.entries) < len(keys)):
+        if first and (len(first) < len(self._peers.view().push_targets) or len(first[0].message.entries) < len(keys)):
             self._overtakable.append((broadcast, keys))
         return broadcast
 
@@ -321,7 +321,7 @@ class Pusher:
     @property
     def _direct_fanout(self) -> int | None:
         """The fanout that reaches every peer directly, without relays; None if pushes are off or peers are too many."""
-        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.push_targets()) <= MAX_LINKS else None
+        return MAX_LINKS if self._broadcaster.fanout and len(self._peers.view().push_targets) <= MAX_LINKS else None
 
     def _fit_one_message(self, keys: list[bytes], publication_bytes: int) -> bool:
         if len(keys) > GROUP_KEYS:

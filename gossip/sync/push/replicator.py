@@ -53,8 +53,8 @@ def announce_leave(protocol: PeerProtocol, client: PeerClient, deadline: Monoton
     Dead addresses are told, too. A node may just have started there, and would wait for this node to let it join.
     """
     peers = client.peers
-    dead = [address for address in peers.known() if peers[address].state is State.DEAD]
-    told = [*dict.fromkeys(peers.push_targets() + dead)][:MAX_LEAVE_MESSAGES]
+    dead = [address for address in peers.view().known if peers[address].state is State.DEAD]
+    told = [*dict.fromkeys([*peers.view().push_targets, *dead])][:MAX_LEAVE_MESSAGES]
     client.ping_all(told, protocol.ping_message(), deadline, _LEAVE_SECONDS)
 
 

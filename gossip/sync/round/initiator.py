@@ -14,7 +14,7 @@ from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.connection import PeerConnection
 from gossip.sync.wire.messages import Kind, PeerFault, PeerIsSelf, SyncResult
 
-REQUEST_SECONDS = 2.0
+EXCHANGE_SECONDS = 2.0
 """Timeout of one request to a peer: enough for a few MiB on a slow link."""
 
 PROBE_SECONDS = 0.6
@@ -66,7 +66,7 @@ class Initiator:
     ) -> SyncResult | None:
         """Runs one sync with a peer, and records the outcome. Returns None if the sync failed.
 
-        `timeout` is in seconds and applies to the first request; later requests get at least `REQUEST_SECONDS`. `stop`
+        `timeout` is in seconds and applies to the first request; later requests get at least `EXCHANGE_SECONDS`. `stop`
         cancels the sync, unless it is a handover, which must end by the monotonic time `leaving_by`. `on_fault`
         gets the cause of a failure, once the membership has recorded it. All requests share a connection, by
         default a new one, which the sync closes.
@@ -92,7 +92,7 @@ class Initiator:
                 if fastest is None or reply.round_trip < fastest.round_trip:
                     # The fastest reply gives the best estimate of the round-trip time and the clock offset.
                     fastest = reply
-                timeout = max(timeout, REQUEST_SECONDS)
+                timeout = max(timeout, EXCHANGE_SECONDS)
                 peer, size = reply.message.sender, self._store.total_bytes
                 if reply.message.entries and self._bootstrap.on_entries(address, peer, size) and not leaving:
                     deadline = self._now() + ROUND_SECONDS
@@ -127,7 +127,7 @@ class Initiator:
 
     def peers_to_greet(self) -> list[Address]:
         """Returns the peers to which this node announces itself."""
-        return [*self._peers.presumed_alive().values()][:MAX_ANNOUNCED_PEERS]
+        return [*self._peers.view().presumed_alive.values()][:MAX_ANNOUNCED_PEERS]
 
     def join(self, peers: Collection[Address], kept: Mapping[Address, PeerConnection] = {}) -> list[Address]:
         """Asks peers to include this node in their `wait=all` writes. Returns the peers that answered.

@@ -16,7 +16,7 @@ from gossip.store.store import Store
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.rounds import BootstrapRounds
 from gossip.sync.peers.peer_client import PeerClient
-from gossip.sync.round.initiator import PROBE_SECONDS, REQUEST_SECONDS, Initiator
+from gossip.sync.round.initiator import EXCHANGE_SECONDS, PROBE_SECONDS, Initiator
 from gossip.sync.wire.messages import SyncResult
 from gossip.threads import Daemon, Threads
 
@@ -86,7 +86,7 @@ class GossipLoop(Daemon):
             self._store.cache.on_no_peers()
         if not self._bootstrap.is_ready:
             return self._bootstrap_rounds.round()
-        return self._initiator.sync(peer, REQUEST_SECONDS) if peer else None
+        return self._initiator.sync(peer, EXCHANGE_SECONDS) if peer else None
 
     def _cancel_round(self) -> None:
         self._initiator.stop()

@@ -102,7 +102,7 @@ class Responder:
 
     def ack(self, sender: NodeMeta, push: bytes, parts: codec.Parts, host: str) -> bytes:
         """Does what `answer` does, for a push whose `parts` have a `known_sender`. Decodes only its entries."""
-        entries, atomic, version = codec.decode_entries(push, parts), parts.atomic_request, self._peers.view
+        entries, atomic, version = codec.decode_entries(push, parts), parts.atomic_request, self._peers.version
         if parts.deltas:
             entries, atomic = self._rebuild(parts)
         # A change of the membership may have marked the sender as failing, so it is then recorded as alive again.

@@ -420,7 +420,7 @@ def test_deferred_ack_delays_neither_later_pushes_nor_a_write_that_waits(monkeyp
 
 def test_deferred_ack_does_not_revive_a_peer_that_has_failed_since(monkeypatch):
     with node_with_a_deferred_ack(monkeypatch) as (node, _):
-        (address,) = node.peers.known()
+        (address,) = node.peers.view().known
         node.peers.failed(address, State.DEAD)
         node.steps.append(node.links.read_deferred_acks)
         node.replicator.wake()

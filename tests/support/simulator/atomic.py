@@ -214,7 +214,7 @@ class Node:
 
     def _gossip(self):
         """Sends the whole map to a random peer, which spreads even the writes of failed commands."""
-        if addresses := self.peers.known():
+        if addresses := self.peers.view().known:
             self.store.counters.flush()
             message = self.protocol.push_message(deque(key for key, _ in self.store.items()))
             message.kind = Kind.DIFF

@@ -103,7 +103,8 @@ class NodeStatus:
         }
 
     def _list_peers(self, health: Health) -> str:
-        addresses = [str(address) for address, peer in self.sync.peers.shown().items() if health_of(peer) is health]
+        shown = self.sync.peers.view().shown
+        addresses = [str(address) for address, peer in shown.items() if health_of(peer) is health]
         return ",".join(addresses[:_MAX_LISTED_PEERS])
 
     def uptime(self) -> int:

@@ -77,7 +77,7 @@ class SeedFollower(Daemon):
         self._reads = reads
         self._new_search = partial(
             FileSearch,
-            running_peers=lambda: client.peers.running().values(),
+            running_peers=lambda: client.peers.view().running.values(),
             ask_stats=partial(client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
             now=pauses.running_time,
         )

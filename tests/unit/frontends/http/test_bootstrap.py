@@ -19,7 +19,7 @@ from tests.unit.keyspace.cluster import Cluster
     ],
 )
 def test_request_that_depends_on_the_map_fails_before_the_bootstrap(method, target, headers, monkeypatch):
-    monkeypatch.setattr(read_gate, "REQUEST_SECONDS", 0)
+    monkeypatch.setattr(read_gate, "READ_WAIT_SECONDS", 0)
     api = Cluster(2, is_bootstrapped=False).first
     response = api.request(method, target, b"", **headers)
     assert (response.status, dict(response.headers)["Retry-After"], api.store.entries) == (503, "1", 0)

@@ -24,7 +24,7 @@ class Case:
     def __init__(self, *listed_first: Address) -> None:
         self.clock, self._listed = FakeMonotonicClock(), listed_first or (OWN,)
         self.peers = Membership(lambda: self._listed, {OWN}, random.Random(1), self.clock)
-        self.peers.known()
+        self.peers.view()
         self._listed = (OWN, PEER)
         self._client = PeerClient(self.peers, None, FaultReporter(), Metrics(), self.clock)
 
@@ -39,22 +39,23 @@ class Case:
 
     @property
     def is_awaited(self) -> bool:
-        return [*self.peers.awaited().values()] == [PEER]
+        return [*self.peers.view().awaited.values()] == [PEER]
 
 
 def test_copying_peer_is_not_awaited_but_gets_pushes_and_counts_for_majorities() -> None:
     case = Case()
     assert case.is_awaited
     case.hear(STARTING)
-    assert (case.is_awaited, case.peers.push_targets(), case.peers.size()) == (False, [PEER], 1)
-    assert (case.peers.roster().needs_any_ack, case.peers.has_all_peers(), case.peers.running()) == (False, False, {})
+    assert (case.is_awaited, case.peers.view().push_targets, case.peers.view().size) == (False, [PEER], 1)
+    view = case.peers.view()
+    assert (view.needs_any_ack, case.peers.has_all_peers(), view.running) == (False, False, {})
 
 
 @pytest.mark.parametrize("later", [[JOINING], [READY], [JOINING, STARTING]], ids=["join", "no join", "after the join"])
 def test_peer_is_awaited_once_it_has_joined_or_is_ready(later) -> None:
     case = Case()
     case.hear(STARTING, *later)
-    assert (case.is_awaited, case.peers.roster().needs_any_ack) == (True, True)
+    assert (case.is_awaited, case.peers.view().roster.needs_any_ack) == (True, True)
 
 
 def test_join_counts_although_it_comes_before_the_peers_address_is_known() -> None:
@@ -88,11 +89,11 @@ def test_new_pod_whose_node_does_not_listen_yet_needs_no_ack_for_30_seconds() ->
     for seconds in (0, 29, 1):
         case.clock.now += seconds
         case.peers.failed(PEER, State.DEAD)
-        needs_ack.append(case.peers.roster().needs_any_ack)
+        needs_ack.append(case.peers.view().roster.needs_any_ack)
     assert needs_ack == [False, False, True]
 
 
 def test_dead_address_that_is_as_old_as_this_node_needs_an_ack() -> None:
     case = Case(OWN, PEER)
     case.peers.failed(PEER, State.DEAD)
-    assert case.peers.roster().needs_any_ack
+    assert case.peers.view().roster.needs_any_ack

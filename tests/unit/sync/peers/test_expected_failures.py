@@ -106,7 +106,7 @@ PROXY_FAULTS = [NobodyListens("503"), UnexpectedAnswer(PEER, "403"), SignatureRe
 def test_neither_a_proxy_nor_a_stranger_revives_a_peer_that_has_left(client, fault) -> None:
     client.peers.leaving(PEER, node_id=2)
     client.failed(PEER, fault)
-    assert (client.peers.awaited(), client.peers.size()) == ({}, 0)
+    assert (client.peers.view().awaited, client.peers.view().size) == ({}, 0)
 
 
 @pytest.mark.parametrize("fault", PROXY_FAULTS, ids=str)
@@ -119,6 +119,6 @@ def test_rejected_address_counts_for_majorities_and_delays_writes_a_second_at_mo
     counts = []
     for _ in range(2):
         client.failed(PEER, fault)
-        counts.append(len(client.peers.awaited()))
+        counts.append(len(client.peers.view().awaited))
         clock.now += 1
-    assert (counts, client.peers.size()) == (awaited, 1)
+    assert (counts, client.peers.view().size) == (awaited, 1)

@@ -39,7 +39,7 @@ class Table(Membership):
         return Counter(self.pick() for _ in range(1700))
 
     def awaits(self) -> list[Address]:
-        return [*self.awaited().values()]
+        return [*self.view().awaited.values()]
 
 
 def sender(
@@ -59,18 +59,18 @@ def test_table_without_peers_picks_none() -> None:
 
 def test_node_itself_is_no_peer() -> None:
     table = Table(A, B, C, own=(A,))
-    assert table.known() == [B, C]
+    assert table.view().known == [B, C]
     table.mark_self(B)
-    assert (table.known(), table.picks(), table.includes_self()) == ([C], {C: 1700}, True)
+    assert (table.view().known, table.picks(), table.view().includes_self) == ([C], {C: 1700}, True)
 
 
 def test_address_that_led_back_to_the_node_is_a_peer_again_after_a_minute() -> None:
     table = Table(A, B)
     table.mark_self(A)
     table.clock.now += 59.9
-    assert table.known() == [B]
+    assert table.view().known == [B]
     table.clock.now += 0.1
-    assert table.known() == [A, B]
+    assert table.view().known == [A, B]
 
 
 # Gossip rounds
@@ -110,9 +110,9 @@ def test_unreachable_peer_gets_one_probe_per_round_until_it_is_heard(state: Stat
     assert table.pick_probe_target() is None
     table.failed(A, state)
     table.clock.now += 3600
-    assert (table.push_targets(), table.picks(), table.pick_probe_target()) == ([B], {B: 1700}, A)
+    assert (table.view().push_targets, table.picks(), table.pick_probe_target()) == ([B], {B: 1700}, A)
     table.heard(sender(1), "10.0.0.1")
-    assert (table.push_targets(), table.pick_probe_target()) == ([A, B], None)
+    assert (table.view().push_targets, table.pick_probe_target()) == ([A, B], None)
 
 
 def test_unreachable_peer_is_picked_when_there_is_no_other() -> None:
@@ -130,25 +130,25 @@ def test_peer_that_fails_gets_no_pushes_for_a_second_then_for_2_4_up_to_30(state
     for pause in (1, 2, 4, 8, 16, 30, 30):
         table.failed(A, state)
         table.clock.now += pause - 0.01
-        assert table.push_targets() == [B]
+        assert table.view().push_targets == [B]
         table.clock.now += 0.01
-        assert table.push_targets() == [A, B]
+        assert table.view().push_targets == [A, B]
 
 
 def test_pushes_can_leave_out_one_node() -> None:
     table = Table(A, B, C)
     table.succeeded(A, 1)
     table.succeeded(B, 2)
-    assert table.push_targets(except_node=1) == [B, C]
+    assert table.view().push_targets_except(1) == [B, C]
 
 
 def test_node_with_two_addresses_gets_one_push_at_the_one_that_works() -> None:
     table = Table(A6, A, B)
     table.succeeded(A6, 1)
     table.succeeded(A, 1)
-    assert table.push_targets() == [A, B]
+    assert table.view().push_targets == [A, B]
     table.failed(A)
-    assert table.push_targets() == [A6, B]
+    assert table.view().push_targets == [A6, B]
 
 
 def test_peers_that_never_answered_are_pinged_until_100_have() -> None:
@@ -216,23 +216,23 @@ def test_writes_wait_only_once_for_a_node_that_sends_messages_but_cannot_be_reac
 
 def test_node_with_two_addresses_counts_once() -> None:
     table = Table(A, A6, B)
-    assert (table.size(), table.awaits()) == (2, [A, A6, B])
+    assert (table.view().size, table.awaits()) == (2, [A, A6, B])
     table.succeeded(A, 1)
     table.failed(A6, State.UNREACHABLE)
-    assert (table.size(), table.awaits()) == (2, [A, B])
+    assert (table.view().size, table.awaits()) == (2, [A, B])
     table.succeeded(A6, 1)
-    assert (table.size(), table.awaits()) == (2, [A, B])
+    assert (table.view().size, table.awaits()) == (2, [A, B])
 
 
 def test_nodes_that_do_not_answer_are_part_of_a_majority_unless_they_have_left() -> None:
     table = Table(A, B, C)
     for address, state in ((A, State.UNREACHABLE), (B, State.DEAD)):
         table.failed(address, state)
-    assert (table.size(), table.awaits()) == (3, [C])
+    assert (table.view().size, table.awaits()) == (3, [C])
     table.failed(C, State.LEFT)
     table.failed(C, State.DEAD)
     table.failed(C, State.UNREACHABLE)
-    assert table.size() == 2
+    assert table.view().size == 2
 
 
 def joined_before_dns_lists_them() -> Table:
@@ -249,9 +249,9 @@ def test_unlisted_nodes_count_for_a_minute_after_they_stop_answering(state: Stat
     table = joined_before_dns_lists_them()
     table.cut_off(B, C, state=state)
     table.clock.now += 54.5
-    assert (table.known(), table.size(), table.is_alone()) == ([], 2, False)
+    assert (table.view().known, table.view().size, table.is_alone()) == ([], 2, False)
     table.clock.now += 0.5
-    assert (table.size(), table.is_alone()) == (0, True)
+    assert (table.view().size, table.is_alone()) == (0, True)
 
 
 def test_unlisted_nodes_count_while_dns_fails() -> None:
@@ -259,10 +259,10 @@ def test_unlisted_nodes_count_while_dns_fails() -> None:
     table.dns_fails = True
     table.cut_off(B, C)
     table.clock.now += 3600
-    assert table.size() == 2
+    assert table.view().size == 2
     table.dns_fails = False
     table.clock.now += 1
-    assert table.size() == 0
+    assert table.view().size == 0
 
 
 def test_new_addresses_show_that_dns_works_although_some_lookups_fail() -> None:
@@ -271,38 +271,38 @@ def test_new_addresses_show_that_dns_works_although_some_lookups_fail() -> None:
     table.cut_off(B, C)
     table.clock.now += 60
     table.listed = (A, B)
-    assert table.size() == 1
+    assert table.view().size == 1
 
 
 def test_unreachable_node_counts_once_when_dns_lists_it_at_last() -> None:
     table = joined_before_dns_lists_them()
     table.cut_off(B, C)
-    assert table.size() == 2
+    assert table.view().size == 2
     table.listed = (A, B)
-    assert table.size() == 2
+    assert table.view().size == 2
     table.clock.now += 3600
-    assert table.size() == 1
+    assert table.view().size == 1
 
 
 def test_unlisted_node_is_a_peer_again_when_the_partition_ends() -> None:
     table = joined_before_dns_lists_them()
     table.cut_off(B, C)
     table.heard(sender(2), B.host)
-    assert (table.awaits(), table.size()) == ([B], 2)
+    assert (table.awaits(), table.view().size) == ([B], 2)
 
 
 def test_nodes_that_leave_or_are_replaced_stop_counting_at_once() -> None:
     table = joined_before_dns_lists_them()
     table.heard(sender(2, leaving=True), B.host)
     table.succeeded(C, 77)
-    assert (table.size(), table.is_alone()) == (0, True)
+    assert (table.view().size, table.is_alone()) == (0, True)
 
 
 def test_unreachable_node_stops_counting_when_it_says_that_it_leaves() -> None:
     table = joined_before_dns_lists_them()
     table.cut_off(B, C)
     table.heard(sender(2, leaving=True), B.host)
-    assert (table.known(), table.size()) == ([], 1)
+    assert (table.view().known, table.view().size) == ([], 1)
 
 
 def test_node_that_has_been_dead_for_a_minute_stops_counting_when_dns_drops_it() -> None:
@@ -311,9 +311,9 @@ def test_node_that_has_been_dead_for_a_minute_stops_counting_when_dns_drops_it()
     table.cut_off(A)
     table.clock.now += 50
     table.cut_off(A)
-    assert table.size() == 2
+    assert table.view().size == 2
     table.listed = (B,)
-    assert table.size() == 1
+    assert table.view().size == 1
 
 
 @pytest.mark.parametrize(
@@ -332,9 +332,9 @@ def test_node_is_alone_only_if_its_peers_have_left(state: State, is_alone: bool)
 def test_leaving_peer_gets_nothing_until_another_node_sends_from_its_address() -> None:
     table = Table(A, B)
     table.heard(sender(1, leaving=True), "10.0.0.1")
-    assert table.push_targets() == [B]
+    assert table.view().push_targets == [B]
     table.heard(sender(2), "10.0.0.1")
-    assert table.push_targets() == [A, B]
+    assert table.view().push_targets == [A, B]
 
 
 def test_late_packets_of_a_leaving_peer_do_not_bring_it_back() -> None:
@@ -342,11 +342,11 @@ def test_late_packets_of_a_leaving_peer_do_not_bring_it_back() -> None:
     table.succeeded(A, 1)
     table.heard(sender(1, leaving=True), A.host)
     table.succeeded(A, 1)
-    assert table.push_targets() == [B]
+    assert table.view().push_targets == [B]
     table.heard(sender(1), A.host)
-    assert table.push_targets() == [B]
+    assert table.view().push_targets == [B]
     table.succeeded(A, 2)
-    assert table.push_targets() == [A, B]
+    assert table.view().push_targets == [A, B]
 
 
 def test_peer_that_is_mistaken_for_a_leaving_node_of_its_host_comes_back() -> None:
@@ -354,47 +354,47 @@ def test_peer_that_is_mistaken_for_a_leaving_node_of_its_host_comes_back() -> No
     table.succeeded(A, 1)
     table.heard(sender(7, leaving=True), A.host)
     table.succeeded(A, 1)
-    assert table.push_targets() == [A]
+    assert table.view().push_targets == [A]
 
 
 def test_node_id_tells_which_peer_of_a_shared_host_is_leaving() -> None:
     first, second = Address("10.0.0.1", 1), Address("10.0.0.1", 2)
     table = Table(first, second)
     table.heard(sender(7, leaving=True), "10.0.0.1")
-    assert table.push_targets() == [first, second]
+    assert table.view().push_targets == [first, second]
     table.succeeded(second, 7)
     table.heard(sender(7, leaving=True), "10.0.0.1")
-    assert table.push_targets() == [first]
+    assert table.view().push_targets == [first]
 
 
 def test_node_id_finds_a_peer_whose_messages_come_through_a_proxy() -> None:
     table = Table(A, B)
     table.succeeded(A, 7)
     table.heard(sender(7, leaving=True), "127.0.0.6")
-    assert table.push_targets() == [B]
+    assert table.view().push_targets == [B]
 
 
 def test_process_that_joins_at_a_known_address_is_another_node() -> None:
     table = Table(A)
     table.succeeded(A, 1)
     table.heard(sender(2, starting=True), "10.0.0.1")
-    assert table.awaited() == {1: A}
+    assert table.view().awaited == {1: A}
     table.heard(sender(2, starting=True, joining=True), "10.0.0.1")
-    assert table.awaited() == {2: A}
+    assert table.view().awaited == {2: A}
 
 
 def test_sender_from_an_unknown_host_is_a_peer_for_five_minutes() -> None:
     table = Table(A)
     table.heard(sender(), "10.0.0.2")
-    assert table.known() == table.push_targets() == table.awaits() == [A, B]
+    assert table.view().known == table.view().push_targets == table.awaits() == [A, B]
     table.clock.now += 299.9
-    assert table.known() == [A, B]
+    assert table.view().known == [A, B]
     table.clock.now += 0.1
-    assert table.known() == [A]
+    assert table.view().known == [A]
     table.heard(sender(), "10.0.0.2")
-    assert table.known() == [A], "it isn't new any more"
+    assert table.view().known == [A], "it isn't new any more"
     table.heard(sender(3), "10.0.0.2")
-    assert table.known() == [A, B], "the process is new"
+    assert table.view().known == [A, B], "the process is new"
 
 
 def test_node_that_was_away_introduces_itself_again() -> None:
@@ -402,9 +402,9 @@ def test_node_that_was_away_introduces_itself_again() -> None:
     table.heard(sender(), "10.0.0.2")
     table.failed(B, State.DEAD)
     table.heard(sender(), "10.0.0.2")
-    assert table.known() == [A]
+    assert table.view().known == [A]
     table.heard(sender(joining=True), "10.0.0.2")
-    assert table.known() == [A, B]
+    assert table.view().known == [A, B]
 
 
 def test_nodes_that_joined_within_a_minute_are_named_to_others_that_join() -> None:
@@ -425,7 +425,7 @@ def test_named_node_is_a_peer_if_it_is_unknown() -> None:
     table.succeeded(A, 1)
     for node_id, host in ((2, "10.0.0.2"), (9, "10.0.0.1"), (1, "fd00::1"), (3, "127.0.0.1")):
         table.introduce(Newcomer(node_id, host))
-    assert (table.known(), table.needs_identity_check(B)) == ([A, B], True)
+    assert (table.view().known, table.needs_identity_check(B)) == ([A, B], True)
 
 
 @pytest.mark.parametrize(
@@ -443,23 +443,23 @@ def test_named_node_is_a_peer_if_it_is_unknown() -> None:
 def test_other_senders_are_not_added_as_peers(message: NodeMeta, host: str) -> None:
     table = Table(A)
     table.heard(message, host)
-    assert table.known() == [A]
+    assert table.view().known == [A]
 
 
 @pytest.mark.parametrize("joining", [False, True])
 def test_node_introduces_itself_once_it_has_copied_the_map(joining: bool) -> None:
     table = Table(A)
     table.heard(sender(starting=True), "10.0.0.2")
-    assert table.known() == [A]
+    assert table.view().known == [A]
     table.heard(sender(starting=joining, joining=joining), "10.0.0.2")
-    assert table.known() == [A, B]
+    assert table.view().known == [A, B]
 
 
 def test_messages_introduce_at_most_100_nodes() -> None:
     table = Table(A)
     for number in range(2, 200):
         table.heard(sender(number), f"10.0.0.{number}")
-    assert len(table.known()) == 101
+    assert len(table.view().known) == 101
 
 
 # Discovery
@@ -469,7 +469,7 @@ def test_address_that_discovery_drops_before_any_answer_is_removed_at_once() -> 
     table = Table(A, B)
     table.failed(A)
     table.listed = (B,)
-    assert table.known() == [B]
+    assert table.view().known == [B]
     table.listed = (A, B)
     assert not table.failed_recently(A)
 
@@ -480,11 +480,11 @@ def test_nodes_that_answer_stay_while_discovery_gives_nothing() -> None:
     table.succeeded(B, 2)
     table.listed = ()
     table.clock.now += 3600
-    assert table.known() == table.awaits() == [A, B, C]
+    assert table.view().known == table.awaits() == [A, B, C]
     table.succeeded(C, 3)
-    assert table.known() == [A, B, C]
+    assert table.view().known == [A, B, C]
     table.failed(C, State.DEAD)
-    assert table.known() == [A, B]
+    assert table.view().known == [A, B]
 
 
 def test_node_is_removed_when_it_stops_answering_if_discovery_gives_others() -> None:
@@ -492,27 +492,27 @@ def test_node_is_removed_when_it_stops_answering_if_discovery_gives_others() -> 
     table.succeeded(A, 1)
     table.succeeded(B, 2)
     table.listed = (C,)
-    assert table.known() == [C, A, B]
+    assert table.view().known == [C, A, B]
     table.failed(A, State.LEFT)
-    assert table.known() == [C, B]
+    assert table.view().known == [C, B]
     table.failed(B, State.UNREACHABLE)
-    assert table.known() == [C, B]
+    assert table.view().known == [C, B]
     table.clock.now += 1
     table.failed(B, State.UNREACHABLE)
-    assert table.known() == [C]
+    assert table.view().known == [C]
 
 
 def test_node_that_still_answers_is_removed_five_minutes_after_discovery_dropped_it() -> None:
     table = Table(A, B)
     table.succeeded(A, 1)
     table.listed = (B,)
-    assert table.known() == [B, A]
+    assert table.view().known == [B, A]
     table.clock.now += 299.9
-    assert table.known() == [B, A]
+    assert table.view().known == [B, A]
     table.clock.now += 0.1
-    assert table.known() == [B]
+    assert table.view().known == [B]
     table.heard(sender(1), "10.0.0.1")
-    assert table.known() == [B]
+    assert table.view().known == [B]
 
 
 def test_address_that_discovery_does_not_list_belongs_to_one_process() -> None:
@@ -520,13 +520,13 @@ def test_address_that_discovery_does_not_list_belongs_to_one_process() -> None:
     table.succeeded(A, 1)
     table.succeeded(B, 2)
     table.listed = (B,)
-    assert (table.known(), table.needs_identity_check(A), table.needs_identity_check(B)) == ([B, A], False, False)
+    assert (table.view().known, table.needs_identity_check(A), table.needs_identity_check(B)) == ([B, A], False, False)
     table.clock.now += 1.1
     assert (table.needs_identity_check(A), table.needs_identity_check(B)) == (True, False)
     table.succeeded(A, 1)
     assert not table.needs_identity_check(A)
     table.succeeded(A, 7)
-    assert table.known() == [B]
+    assert table.view().known == [B]
 
 
 def test_introduced_node_must_answer_before_it_gets_anything() -> None:
@@ -534,7 +534,7 @@ def test_introduced_node_must_answer_before_it_gets_anything() -> None:
     table.heard(sender(2), "10.0.0.2")
     assert table.needs_identity_check(B)
     table.succeeded(B, 77)
-    assert table.known() == [A]
+    assert table.view().known == [A]
 
 
 # The log
@@ -560,7 +560,7 @@ def test_problem_ends_in_the_log_also_if_discovery_has_dropped_the_peer_meanwhil
     table = Membership(lambda: listed[0], (), random.Random(1))
     table.failed(B, State.DEAD, fault="peer not reachable")
     listed[0] = (A,)
-    assert table.known() == [A]
+    assert table.view().known == [A]
     listed[0] = (A, B)
     table.succeeded(B, 3)
     assert logged(caplog) == ['level=info logger=faults msg="peer answers again" address=10.0.0.2:46747']
@@ -572,9 +572,9 @@ def test_peer_that_is_lost_before_dns_lists_it_is_failing_before_and_after() -> 
     table.heard(sender(2, joining=True), B.host)
     table.succeeded(B, 2)
     table.failed(B, State.DEAD, fault="peer not reachable")
-    assert (table.known(), table.overview().failing) == ([A], [B])
+    assert (table.view().known, table.overview().failing) == ([A], [B])
     listed[0] = (A, B)
-    assert (table.known(), table.overview().failing) == ([A, B], [B])
+    assert (table.view().known, table.overview().failing) == ([A, B], [B])
     table.succeeded(B, 3)
     assert table.overview().failing == []
 
@@ -639,8 +639,8 @@ def test_peer_is_picked_while_others_fail_and_answer() -> None:
     try:
         for _ in range(2_000):
             assert table.pick()
-            assert len(table.known()) == 50
-            table.push_targets()
+            assert len(table.view().known) == 50
+            table.view().push_targets_except(None)
             table.awaits()
     finally:
         stopping.set()

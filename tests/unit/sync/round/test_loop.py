@@ -258,7 +258,7 @@ def test_address_of_the_node_itself_is_not_called_again() -> None:
     peers.update({PEER: answer_with(node.protocol), OTHER: peer_with(make_store(2))})
     for _ in range(20):
         node.loop.round()
-    assert node.peers.known() == [OTHER]
+    assert node.peers.view().known == [OTHER]
     assert node.faults.counts == {}
     assert node.metrics.syncs_started.total >= 19
 
@@ -267,7 +267,7 @@ def test_stopping_peer_gets_no_pushes_after_a_round_with_it() -> None:
     node = Node({PEER: peer_with(frozen_store())})
     node.loop.round()
     assert node.metrics.syncs_started.total == 1
-    assert node.peers.push_targets() == []
+    assert node.peers.view().push_targets == []
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -61,9 +61,9 @@ def test_entries_of_a_sync_are_merged_but_not_relayed(node: Node) -> None:
 
 def test_id_question_gets_statistics_and_adds_no_peer(node: Node) -> None:
     answer = node.answer(id_question("test", 2, NOON), host="10.0.0.2")
-    assert (answer.sender.node_id, answer.stats, node.peers.known()) == (1, b"name=one\n", [PEER])
+    assert (answer.sender.node_id, answer.stats, node.peers.view().known) == (1, b"name=one\n", [PEER])
     answer = node.answer(make_protocol(make_store(2)).ping_message(), host="10.0.0.2")
-    assert (answer.stats, len(node.peers.known())) == (b"", 2)
+    assert (answer.stats, len(node.peers.view().known)) == (b"", 2)
 
 
 def test_answer_to_a_push_only_says_that_it_arrived(node: Node) -> None:
@@ -102,9 +102,9 @@ def test_push_shows_that_a_silent_peer_is_back_although_it_says_nothing_new(node
     node.answer(repeated_push(peer))
     node.peers.succeeded(PEER, repeated_push(peer).sender)
     node.peers.failed(PEER, State.UNREACHABLE)
-    assert node.peers.push_targets() == []
+    assert node.peers.view().push_targets == []
     node.answer(repeated_push(peer))
-    assert node.peers.push_targets() == [PEER]
+    assert node.peers.view().push_targets == [PEER]
 
 
 def test_malformed_entries_are_refused_also_from_a_known_sender(node: Node) -> None:
@@ -180,7 +180,7 @@ def test_stopping_peer_gets_no_pushes(node: Node) -> None:
     message = opening()
     message.sender = message.sender._replace(leaving=True)
     node.answer(message)
-    assert (node.peers.known(), node.peers.push_targets()) == ([PEER], [])
+    assert (node.peers.view().known, node.peers.view().push_targets) == ([PEER], [])
 
 
 def test_peer_is_recorded_with_whether_it_is_in_sync(node: Node) -> None:

@@ -492,7 +492,7 @@ def test_answer_says_whether_its_peer_gets_pushes() -> None:
         assert client.send(stopping, message, 1.0).message.sender.leaving
         with pytest.raises(PeerIsSelf):
             client.send(own, message, 1.0)
-    assert (pool.known(), pool.push_targets()) == ([healthy, stopping], [healthy])
+    assert (pool.view().known, pool.view().push_targets) == ([healthy, stopping], [healthy])
 
 
 def test_failure_is_counted_and_makes_the_peer_back_off() -> None:
@@ -500,7 +500,7 @@ def test_failure_is_counted_and_makes_the_peer_back_off() -> None:
     faults, pool = FaultReporter(), Membership(lambda: [peer, other], (), random.Random(1), FakeMonotonicClock())
     PeerClient(pool, None, faults, Metrics()).failed(peer, PeerFault("no answer"))
     assert faults.counts == {"exchange failed": 1}
-    assert pool.push_targets() == [other]
+    assert pool.view().push_targets == [other]
 
 
 def test_address_that_discovery_no_longer_gives_gets_no_entries_until_its_node_has_said_who_it_is() -> None:
@@ -530,4 +530,4 @@ def test_address_that_discovery_no_longer_gives_gets_no_entries_until_its_node_h
     stores[peer] = make_store(7)
     with pytest.raises(PeerUnreachable, match=r"the node at 10.0.0.1:1 has gone"):
         push()
-    assert (received, table.known()) == ([0], [other])
+    assert (received, table.view().known) == ([0], [other])
