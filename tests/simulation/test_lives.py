@@ -68,6 +68,13 @@ def test_value_that_a_successor_expires_by_its_wrong_clock_is_no_failed_handover
     assert Excuse.EXPIRY_BY_OWN_CLOCK in life.excuses
 
 
+def test_earlier_wrong_clock_does_not_excuse_a_returning_key(monkeypatch):
+    FAULTS["no_staleness"](monkeypatch.setattr)
+    life = Life(539)
+    assert life.run().check == "resurrection"
+    assert any("has its clock moved" in line for line in life.history)
+
+
 @pytest.mark.parametrize("excuse", Excuse)
 def test_manual_names_each_excuse(excuse):
     page, words = excuse.value
