@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from .background import Callback, EventStream, MirroredKeys
-from .client import run
+from .client import drive
 from .computing import ComputingOperations
 from .connections import Connections
 from .durations import Duration
@@ -32,7 +32,7 @@ class AsyncioStream:
         self._reader, self._transport = reader, transport
         self._open = _abort_at_the_end(transport)
         # Start the async generator that closes the socket, so that the event loop finalizes it at shutdown.
-        run(anext(self._open))
+        drive(anext(self._open))
 
     @property
     def is_open(self) -> bool:
@@ -54,7 +54,7 @@ class AsyncioStream:
                 duplicate.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        run(self._open.aclose())
+        drive(self._open.aclose())
 
 
 def _is_readable(descriptor: int) -> bool:

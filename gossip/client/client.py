@@ -6,6 +6,7 @@ drive them to completion without an event loop.
 
 import inspect
 import socket
+import sys
 import threading
 import time
 from collections import deque
@@ -74,12 +75,17 @@ def _iterator(
         results = operation(client._operations, *args, **kwargs)
         while True:
             try:
-                result = run(results.__anext__())
+                result = run(_next_of(results))
             except StopAsyncIteration:
                 return
             yield result
 
     return update_wrapper(method, operation)
+
+
+async def _next_of(results: AsyncIterator[T]) -> T:
+    """Calls `anext` only within `run`, because that call already shows a generator to the event loop."""
+    return await anext(results)
 
 
 class Closing:
@@ -442,6 +448,21 @@ async def _connect(host: str, port: int, timeout: float) -> BlockingStream:
 
 
 def run(coroutine: Awaitable[T]) -> T:
+    """Returns the result of `drive`, and hides the coroutine's async generators from this thread's event loop.
+
+    An event loop closes the generators that began under it when it ends, even while another thread reads them.
+    """
+    hooks = sys.get_asyncgen_hooks()
+    if hooks.firstiter is None:
+        return drive(coroutine)
+    try:
+        sys.set_asyncgen_hooks(None, None)
+        return drive(coroutine)
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
+
+
+def drive(coroutine: Awaitable[T]) -> T:
     """Runs a coroutine without an event loop, and returns its result.
 
     The coroutine may block. If it suspends, as an application's callback might, it gets a TypeError there.
