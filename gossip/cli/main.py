@@ -180,7 +180,8 @@ def _advise_prefix(typed: str, argv: Sequence[str]) -> str:
     if not prefix:
         return "for all keys, leave it out"
     may_be_secret = without_passwords(quote_unknown([typed], argv), argv) != typed
-    if may_be_secret or "*" in prefix:
+    is_shown_unchanged = prefix.isprintable() and "  " not in prefix  # `fail` collapses whitespace
+    if may_be_secret or not is_shown_unchanged or "*" in prefix:
         return "to select keys by how they begin, write --prefix PREFIX"
     return f"for the keys that begin with {prefix!r}, write --prefix {shlex.quote(prefix)}"
 

@@ -180,8 +180,9 @@ class QueryReviewer:
         for name, parameter in self._parameters.items():
             values = {each.value for each in counted if each.name == name}
             if values and parameter.needs and not any(each.name == parameter.needs for each in counted):
-                meant = f"; did you mean {self._meant[name]}?" if name in self._meant else ""
-                yield _problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{meant}")
+                may_mean_ttl = self._meant.get(name) == "ttl"
+                advice = f"; add {parameter.needs}, or use ttl if the value should expire" if may_mean_ttl else ""
+                yield _problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{advice}")
             elif len(values) > 1 and name != "k" and parameter.schema["type"] != "array":
                 yield _problem(f"the parameter {shown(name)} is repeated; give it once")
 

@@ -88,6 +88,17 @@ def test_logged_warning_names_the_argument(client, caplog, monkeypatch):
     assert caplog.messages == ["Gossipcar warns: the parameter 'wait_timeout' is ignored without wait"]
 
 
+def test_wait_timeout_without_wait_advises_wait(client, caplog, monkeypatch):
+    monkeypatch.setattr("gossip.client.node_warnings._logged", set())
+    client.put("a", "1", wait="all", wait_timeout=2)
+    assert caplog.messages == []
+    client.put("a", "1", wait_timeout=2)
+    assert caplog.messages == [
+        "Gossipcar warns: the parameter 'wait_timeout' is ignored without wait; add wait, or use ttl if the value "
+        "should expire"
+    ]
+
+
 def test_other_types_that_work_are_accepted(caller):
     assert caller.add("count", "2", "600") == 2
     assert caller.add("count", 0) == 2

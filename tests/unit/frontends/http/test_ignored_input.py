@@ -74,7 +74,10 @@ def test_other_spelling_has_the_result_of_the_documented_one(typed, documented, 
             (f"PUT /map?k=a&{name}=50", f"the parameter '{name}' is ignored; did you mean ttl?")
             for name in ("tll", "ex", "expires", "expiry", "amp;ttl", "max-age", "renew")
         ),
-        ("PUT /map?k=a&timeout=50", "the parameter 'timeout' is ignored without wait; did you mean ttl?"),
+        (
+            "PUT /map?k=a&timeout=50",
+            "the parameter 'timeout' is ignored without wait; add wait, or use ttl if the value should expire",
+        ),
         ("PUT /map?k=a&TTL=soon", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
         ("PUT /map?k=a&TTL=0", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
         ("PUT /map?k=a&K=b", "the parameter 'K' is ignored; did you mean k?"),
