@@ -21,6 +21,7 @@ from gossip.cli.prune import KeptKeys, list_keys, prune_prefix
 from gossip.cli.seed_file import check_prefixes, read_seeds_for, to_batches
 from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused
+from gossip.client.reasons import INVALID_LINE, OLDER_NODE
 
 STANDARD_STREAM = "-"
 """The file name that stands for standard input or standard output."""
@@ -276,7 +277,7 @@ class Import:
 
     def locate(self, error: RequestRefused) -> str:
         """Returns the node's error for a refused import, with the line number of the failed batch if it has none."""
-        is_located = error.status in (404, 501) or error.sentence.startswith("line ") or self._pruned is not None
+        is_located = error.status in (404, 501) or error.reason == INVALID_LINE or self._pruned is not None
         return error.sentence if is_located or self._is_seed_file else f"line {self._first_line}: {error.sentence}"
 
     @property
@@ -331,7 +332,6 @@ def _explaining_old_nodes() -> Iterator[None]:
     try:
         yield
     except RequestRefused as error:
-        # A node too old for export and import lists its paths in the 404. Other 404s mean a wrong port or program.
-        if error.status == 404 and "/map" in str(error):
+        if error.reason == OLDER_NODE:
             raise RequestRefused(404, _TOO_OLD) from None
         raise

@@ -25,7 +25,7 @@ from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
-from . import redirects
+from . import reasons, redirects
 from .callbacks import call_back
 from .durations import Duration, capped, to_seconds
 from .messages import HttpRequest, HttpResponse, not_a_node
@@ -52,9 +52,6 @@ response may have arrived during the probe."""
 MAX_TIMEOUT_SECONDS = 1_000_000.0
 """Cap for a client's timeout, in seconds. Longer or infinite timeouts are reduced to it, because sockets accept no
 timeout over 24 days."""
-
-_TOKEN_WANTED = "this node wants a token"  # noqa: S105
-"""The beginning of the body of a node's 401 response, by which the client recognizes a node that requires a token."""
 
 
 class Connections:
@@ -249,28 +246,27 @@ class Connections:
         Each URL is probed first, because port 80 may belong to another program. Raises NotReachable.
         """
         for url in DEFAULT_URLS:
-            answer = await self._probe(url, capped(self.timeout, deadline))
-            if answer and answer.startswith(("upTimeSecs=", _TOKEN_WANTED)):
+            if await self._probe(url, capped(self.timeout, deadline)):
                 self._address = _parse_url(url)
                 return self._address
         raise NotReachable(f"no node answers at {' or '.join(DEFAULT_URLS)}")
 
-    async def _probe(self, url: str | None, seconds: float) -> str | None:
-        """Sends `GET /stats` to `url` without a token. Returns the response text, or None after `seconds` or an error.
+    async def _probe(self, url: str | None, seconds: float) -> bool | None:
+        """Returns whether the server at `url` answers like a node; None without an answer within `seconds`.
 
-        A node answers this request even while it is bootstrapping.
+        The request is `GET /stats` without a token, which a node answers even while it is bootstrapping.
         """
         candidate = Connections(self._connect, self.sleep, self._semaphore, url, seconds)
         try:
             response = await candidate.send(HttpRequest("GET", "/stats"))
         except RequestRefused as refused:
             # An error status, such as 401 for a missing token, also shows that a server is alive.
-            return refused.sentence
+            return refused.reason == reasons.TOKEN_REQUIRED
         except GossipcarError:
             return None
         finally:
             candidate.close()
-        return response.body.decode(errors="replace")
+        return response.body.startswith(b"upTimeSecs=")
 
     async def _exchange(
         self, connection: Connection, requests: Sequence[HttpRequest], pool: Pool

@@ -8,12 +8,10 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
+from . import reasons
 from .results import NotConfirmed, NotReachable, RequestRefused, refusal
 
 T = TypeVar("T")
-
-_KEY_ABSENT = "none of the keys asked for is in the map"
-"""The body of a node's 404 response for absent keys. Any other 404 means a wrong URL, such as the peer port."""
 
 _USE_NODE_ADDRESS = "use the address that the node prints when it starts"
 
@@ -111,10 +109,11 @@ class HttpResponse(NamedTuple):
         if self.headers.get("content-type", "").startswith("text/html"):  # a node's errors are plain text or JSON
             sentence = f"{self.url} answers with a web page and status {self.status}; {_USE_NODE_ADDRESS}"
             return refusal(self.status, sentence.encode())
+        reason = self.headers.get(reasons.HEADER, "")
         if self.body.startswith(b'{"error": "'):  # a subscription asks for JSON
             with suppress(ValueError):
-                return refusal(self.status, json.loads(self.body)["error"].encode())
-        return refusal(self.status, self.body)
+                return refusal(self.status, json.loads(self.body)["error"].encode(), reason)
+        return refusal(self.status, self.body, reason)
 
     @property
     def is_unacked(self) -> bool:
@@ -142,10 +141,12 @@ class HttpResponse(NamedTuple):
 
         Raises RequestRefused for any other error status.
         """
+        if self.status == 404 and self.headers.get(reasons.HEADER) == reasons.ABSENT:
+            return self  # a cache miss is too frequent to build an exception for it
         # A 429 with a RateLimit header is a normal result of the rate limit check `Client.limit`. A 429 without that
         # header comes from a proxy, and is an error.
         if self.status >= 300 and not (self.status == 429 and "ratelimit" in self.headers):
             refused = self.to_refusal()
-            if refused.sentence != _KEY_ABSENT:
+            if self.found or refused.reason != reasons.ABSENT:
                 raise refused
         return self

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from . import reasons
 from .wording import in_python_terms
 
 
@@ -29,6 +30,9 @@ class RequestRefused(GossipcarError):
 
     Where `sentence` names an HTTP parameter, the error's message names the Python argument.
     """
+
+    reason = ""
+    """The node's reason code, such as `token-required`; empty for most refusals."""
 
     def __init__(self, status: int, sentence: str) -> None:
         super().__init__(sentence)
@@ -59,11 +63,12 @@ def is_temporary(error: GossipcarError) -> bool:
     return isinstance(error, NotReachable) or (isinstance(error, RequestRefused) and error.status == 503)
 
 
-def refusal(status: int, body: bytes) -> RequestRefused:
+def refusal(status: int, body: bytes, reason: str = "") -> RequestRefused:
     """Returns the exception for an HTTP error response: ConditionFailed for status 412, else RequestRefused."""
     sentence = body.decode(errors="replace").partition("\n")[0].strip() or _phrase(status)
     error = ConditionFailed(status, sentence) if status == 412 else RequestRefused(status, sentence)
     error.args = (in_python_terms(sentence),)  # not in the constructor, which applications call with their own text
+    error.reason = reason or reasons.of_earlier_release(status, sentence)
     return error
 
 

@@ -15,13 +15,19 @@ Support is inferred from the fields in the peer's messages, never from its versi
 | name its pod to another cluster | 0.11 | goes by the names in its `/peers` (`bootstrap/renames.py`) |
 | tell its gaps, and which map it has | 0.12 | compares sync windows with it (`staleness.py`) |
 | withdraw the GC watermark of a wrong clock | 0.13 | removes no value with a TTL for it (`doubt.py`) |
+| send reason codes | 0.14 | infers them from its sentences |
 
 One more capability comes with entries instead: a counter shard says whether its node keeps increments across a TTL
 change (see `gossip.store.retention.ttl`). Whatever all peers get alike for the sake of earlier releases is explained
 where it is sent.
 """
 
+import re
+from collections.abc import Mapping
+
+from gossip.net.http import reasons
 from gossip.store.entries.entry import NEVER
+from gossip.sync.wire.http_heads import ResponseHead
 from gossip.sync.wire.messages import EvictionWatermark, GcWatermark, History, Kind, Message, NodeMeta
 
 MAX_LEGACY_PEERS = 32
@@ -95,3 +101,44 @@ def is_copying(ack: Message) -> bool | None:
     if not accepts_links(ack):
         return False
     return ack.sender.is_copying if ack.sender.starting or ack.sender.joining else None
+
+
+# The sentences of releases up to 0.13. Frozen: these are the words of released nodes, and don't follow this release's.
+
+_OTHER_CLUSTER = (
+    "this node belongs to another cluster",
+    "the nodes belong to different clusters",  # 0.3 to 0.5
+    "the peer's cluster is",  # 0.2
+)
+
+
+def reason_of_refusal(head: ResponseHead, text: str) -> str:
+    """Returns the reason code of a response that refuses a peer's request; empty if it has none, like a proxy's."""
+    if head.reason:
+        return head.reason
+    if head.status == 403 and text.startswith(_OTHER_CLUSTER):
+        return reasons.OTHER_CLUSTER
+    if "discovery does not list the sender (PEER_ADMISSION=discovered)" in text:
+        return reasons.NOT_ADMITTED
+    return reasons.BUSY if head.has_node_text and head.status == 503 and "; try again" in text else ""
+
+
+def reason_of_unreadiness(head: ResponseHead, text: str) -> str:
+    """Returns the reason code of a response to `GET /readyz`; empty if it has none, like a proxy's."""
+    if head.reason or not head.has_node_text:
+        return head.reason
+    if head.status == 403 and text.startswith(_OTHER_CLUSTER):
+        return reasons.OTHER_CLUSTER
+    if text.startswith("this node is stopping"):
+        return reasons.STOPPING
+    if text.startswith("this node has copied the map"):
+        return reasons.COPIED
+    is_starting = re.search("this node|known addresses|no peer has been found", text) and "; try again" not in text
+    return reasons.STARTING if head.status == 503 and is_starting else ""
+
+
+def is_held_by_policy(stats: Mapping[str, str]) -> bool:
+    """Returns whether an unready node's `/stats` say that it waits because of BOOTSTRAP_POLICY=strict."""
+    if "heldByPolicy" in stats:
+        return stats["heldByPolicy"] == "yes"
+    return "BOOTSTRAP_POLICY" in stats["notReadyBecause"]

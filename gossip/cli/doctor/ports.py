@@ -14,6 +14,7 @@ from gossip.cli.doctor.peers import PeerCheck, connection_problem
 from gossip.client import GossipcarError, RequestRefused
 from gossip.config.settings import FALLBACK_CLIENT_PORT, Settings
 from gossip.frontends.limits import PEER_LIMITS
+from gossip.net.http import reasons
 from gossip.net.http.request import Endpoint
 from gossip.net.http.response import text_response
 from gossip.net.http.server import HttpServer
@@ -179,7 +180,8 @@ class PortCheck:
         hosts, port = self._settings.ports[name]
         lenient = name in _CLIENT_PORTS and "client_host" not in self._settings.explicit
         subject = f"{name} {port}"
-        refusal = text_response(503, "the doctor is checking whether this port is free; try again later")
+        sentence = "the doctor is checking whether this port is free; try again later"
+        refusal = text_response(503, sentence, reasons.headers(reasons.BUSY))
         make = partial(HttpServer, route=lambda _: Endpoint(lambda _: refusal), limits=PEER_LIMITS)
         try:
             servers = open_servers(hosts, port, make, lenient=lenient, fallback=fallback, name=name)

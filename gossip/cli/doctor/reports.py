@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from gossip.cli.doctor import OK, WARNING, Finding, ok, warning, wrong
 from gossip.cli.progress import count
 from gossip.observability.near_limit import WARN_FROM
+from gossip.sync.compat import is_held_by_policy
 from gossip.sync.peers.health import SILENCE_KINDS
 from gossip.sync.peers.peer_stats import LASTING_SECONDS, SyncState
 
@@ -57,7 +58,7 @@ def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
     is no problem.
     """
     if reason := stats.get("notReadyBecause"):
-        finding = ok if stats.get("stalled") == "no" else wrong if "BOOTSTRAP_POLICY" in reason else warning
+        finding = ok if stats.get("stalled") == "no" else wrong if is_held_by_policy(stats) else warning
         yield finding("readiness", f"the node here is not ready: {reason}")
     if reason := stats.get("incompleteBecause"):
         advice = "see docs/runbook.md#gossipcarstartedwithoutmap"

@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection
 from functools import lru_cache
 
 from gossip.frontends.http.router import failing_endpoint
+from gossip.net.http import reasons
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import Endpoint, Request, Router
 from gossip.net.http.response import Feed, Headers, Response, StreamResponse
@@ -53,7 +54,7 @@ _PREFLIGHT_ENDPOINT = Endpoint(lambda _: Response(204, headers=_PREFLIGHT_HEADER
 
 _FOREIGN = "the request comes from a web page of another origin; to allow it, add the origin to CLIENT_ORIGINS"
 _NO_TOKEN = "this node wants a token: send Authorization: Bearer <token>, with a token from CLIENT_TOKEN_FILE"  # noqa: S105
-_CHALLENGE = (("WWW-Authenticate", "Bearer"),)
+_CHALLENGE = reasons.headers(reasons.TOKEN_REQUIRED, ("WWW-Authenticate", "Bearer"))
 _REVOKED = b": the token was removed\n\n"
 """The server-sent events comment that ends a stream whose token was removed. The client's reconnect then gets 401."""
 

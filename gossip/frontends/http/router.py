@@ -9,6 +9,7 @@ from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_
 from gossip.frontends.http.ignored_input import IgnoredInput, with_warnings
 from gossip.frontends.http.parameters import Parameter
 from gossip.frontends.http.query_review import QueryReviewer, Review
+from gossip.net.http import reasons
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.request_cache import ShapeRules
@@ -96,7 +97,8 @@ class Router:
         methods = self._find_methods(head.path)
         if methods is None:
             port = self._port_of_path.get("/map/" if head.path.startswith(b"/map/") else head.path.decode("latin-1"))
-            return failing_endpoint(404, f"this path is on the port for {port}" if port else self._not_found)
+            message = f"this path is on the port for {port}" if port else self._not_found
+            return failing_endpoint(404, message, reasons.headers(reasons.UNKNOWN_PATH))
         if head.method not in methods:
             allowed = ", ".join(sorted(methods))
             return failing_endpoint(405, f"this path supports {allowed} only", (("Allow", allowed),))

@@ -31,6 +31,7 @@ from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import VOLATILE_LRU, PolicyOf
 from gossip.net.blocking import about_to_block
+from gossip.net.http import reasons
 from gossip.net.http.request import BodyLimit, Request
 from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
@@ -194,7 +195,8 @@ def parse_records(store: Store, policy_of: PolicyOf, body: bytes, first_line: in
             if not line.isspace():
                 records.append(_parse_record(store, policy_of, line))
         except HttpError as error:
-            raise HttpError(error.response.status, f"line {number}: {error}") from None
+            headers = reasons.headers(reasons.INVALID_LINE)
+            raise HttpError(error.response.status, f"line {number}: {error}", headers) from None
     return records
 
 

@@ -21,6 +21,7 @@ from gossip.keyspace.executor import Client, NotBootstrapped
 from gossip.keyspace.keys import InvalidKey
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
 from gossip.keyspace.pending import NO_ACKS_NEEDED, Pending
+from gossip.net.http import reasons
 from gossip.net.http.request import BodyLimit
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
@@ -48,7 +49,7 @@ _Change = Callable[[Response], Response]
 Finish = Callable[[], Response]
 """Blocks until the peers have answered a write that has begun, and returns its response."""
 
-ABSENT = text_response(404, "none of the keys asked for is in the map")
+ABSENT = text_response(404, "none of the keys asked for is in the map", reasons.headers(reasons.ABSENT))
 
 _NO_ATTRIBUTES = make_attributes()
 _TOO_MANY_MESSAGES = (

@@ -14,6 +14,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import about_to_block
 from gossip.net.body import receive_body
 from gossip.net.errors import ClientGone, Overloaded
+from gossip.net.http import reasons
 from gossip.net.http.parser import BARE_LF, FIELD_LINE, check_partial_head, target_too_long
 from gossip.net.http.response import HttpError
 from gossip.net.http.timed_socket import TimedSocket
@@ -179,7 +180,8 @@ class Reader:
             try:
                 self.budget.acquire(count, self._limits.request_seconds)
             except Overloaded as error:
-                raise HttpError(503, str(error), (("Retry-After", "1"),), close=True) from None
+                headers = reasons.headers(reasons.BUSY, ("Retry-After", "1"))
+                raise HttpError(503, str(error), headers, close=True) from None
             self._acquired = count
 
     def release_memory(self, keep: int = 0) -> None:

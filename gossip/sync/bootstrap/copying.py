@@ -24,7 +24,6 @@ from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
 from gossip.sync.bootstrap.verdicts import (
     STALL_TIMEOUT_SECONDS,
-    STRICT,
     Finding,
     Situation,
     Verdict,
@@ -32,6 +31,7 @@ from gossip.sync.bootstrap.verdicts import (
     decide,
     is_sign_of_map,
     is_worth_asking,
+    strict_wait,
 )
 from gossip.sync.peers.discovery import AnyDiscovery, Blindness, ReadyPods, search_seconds
 from gossip.sync.peers.member import DNS_LAG_SECONDS
@@ -102,7 +102,7 @@ class Copy:
     def wait(self) -> Wait:
         """Returns how long the node goes on copying without progress, and why."""
         if blindness := self.blindness():
-            return Wait(math.inf, f"{blindness.reason} {STRICT}", DNS_LAG_SECONDS if blindness.may_be_dns_lag else 0)
+            return strict_wait(blindness.reason, DNS_LAG_SECONDS if blindness.may_be_dns_lag else 0)
         sources = [*self._discoveries, *filter(None, [self._ready_pods])]
         situation = Situation(
             is_strict=self._strict,

@@ -17,11 +17,10 @@ from dataclasses import dataclass
 
 from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
-from gossip.sync.bootstrap.verdicts import STRICT
+from gossip.sync.bootstrap.verdicts import STRICT, NotReady
 from gossip.sync.peers.discovery import AnyDiscovery, search_seconds
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
-from gossip.sync.peers.readiness import COPIED
 from gossip.sync.wire.messages import NodeMeta
 
 JOIN_SECONDS = 10.0
@@ -30,6 +29,9 @@ JOIN_SECONDS = 10.0
 UNREACHABLE_JOIN_SECONDS = 2.0
 """Seconds for which a node keeps trying to join unreachable addresses. A network policy may admit a new pod to some
 peers later than to others."""
+
+_COPIED = "this node has copied the map"
+"""How the reason begins if the node has the map. Earlier releases match it."""
 
 
 @dataclass
@@ -82,23 +84,26 @@ class Join:
 
     # Questions
 
-    def awaits_discovery(self) -> str | None:
+    def awaits_discovery(self) -> NotReady | None:
         """Returns why the join can't end before discovery lists this node; None if it can."""
         seconds = self._now() - self._began
         if seconds >= DNS_LAG_SECONDS:
             return None
         for address, refusal in sorted(self._refusals().items()):
             reason = f"the peer at {address} refuses this node: {refusal} {STRICT}"
-            return f"{COPIED}, but {reason}" if self._sources.ready else reason
+            has_map = self._sources.ready
+            return NotReady(f"{_COPIED}, but {reason}" if has_map else reason, has_map, by_policy=True)
         has_only_leaving_sources = self._sources.leaving and not self._sources.staying
         if has_only_leaving_sources and seconds < search_seconds(self._discoveries, self._peers.view().includes_self):
-            return f"{COPIED} from a stopping peer, and is looking for other new nodes"
+            return NotReady(f"{_COPIED} from a stopping peer, and is looking for other new nodes", has_map=True)
         return None
 
-    def awaits_peers(self) -> str | None:
+    def awaits_peers(self) -> NotReady | None:
         """Returns why the node must still join peers or sync with them; None if it is done, or out of time."""
         if self._now() < self._deadline and (self.next_peer() or self.unjoined_peers() or self._awaits_callers()):
-            return f"{COPIED}, and is joining its peers" if self._sources.ready else "this node is joining its peers"
+            if self._sources.ready:
+                return NotReady(f"{_COPIED}, and is joining its peers", has_map=True)
+            return NotReady("this node is joining its peers")
         return None
 
     def unjoined_peers(self) -> list[Address]:

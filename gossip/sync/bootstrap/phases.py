@@ -21,7 +21,7 @@ from gossip.sync.bootstrap.copying import Copy, shortfall_of
 from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
-from gossip.sync.bootstrap.verdicts import STALLED_SECONDS
+from gossip.sync.bootstrap.verdicts import STALLED_SECONDS, NotReady
 from gossip.sync.peers.discovery import AnyDiscovery, ReadyPods
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import Membership
@@ -48,8 +48,8 @@ class Bootstrap:
     """A node's phase, and the events that change it. Safe to use from any thread."""
 
     phase: Phase
-    not_ready_reason: str | None
-    """The sentence in the log and in a 503 that says why the node is not ready; None once it is READY."""
+    not_ready: NotReady | None
+    """Why the node is not ready; None once it is READY."""
     _stalled_after: float
     """Seconds since the bootstrap began from which `not_ready_reason` is a problem."""
     _logged_reason: str | None
@@ -99,6 +99,12 @@ class Bootstrap:
     def is_ready(self) -> bool:
         """Whether the phase is READY. Reads may still be held (`reads`)."""
         return self.phase is Phase.READY
+
+    @property
+    def not_ready_reason(self) -> str | None:
+        """The sentence in the log and in a 503 that says why the node is not ready; None once it is READY."""
+        not_ready = self.not_ready
+        return not_ready.reason if not_ready else None
 
     @property
     def incomplete_reason(self) -> str | None:
@@ -159,7 +165,7 @@ class Bootstrap:
     # Transitions
 
     def advance(self) -> None:
-        """Enters the next phases if their time has come, and updates `not_ready_reason`."""
+        """Enters the next phases if their time has come, and updates `not_ready`."""
         with self._lock:
             if self.phase is Phase.COPYING:
                 self._advance_copy()
@@ -193,7 +199,7 @@ class Bootstrap:
             self._copy.restart_timer()  # so that the peers have their time once discovery finds them
         wait = self._copy.wait()
         if not self._copy.may_give_up(wait):
-            self.not_ready_reason, self._stalled_after = wait.reason, wait.stalled_after
+            self.not_ready, self._stalled_after = NotReady(wait.reason, by_policy=wait.by_policy), wait.stalled_after
         else:
             self._copy.give_up(has_waited=wait.seconds > 0)
             self._gave_up_because = wait.reason if wait.seconds else None
@@ -204,12 +210,14 @@ class Bootstrap:
             self._restraint.end()
 
     def _advance_join(self) -> None:
-        if reason := self._join.awaits_discovery():
+        if not_ready := self._join.awaits_discovery():
             self._join.restart_timer()
-        if reason := reason or self._join.awaits_peers():
-            self.not_ready_reason, self._stalled_after = reason, STALLED_SECONDS
+        if not_ready := not_ready or self._join.awaits_peers():
+            self.not_ready, self._stalled_after = not_ready, STALLED_SECONDS
         elif self._renames and (reason := self._renames.wait_reason()):
-            self.not_ready_reason, self._stalled_after = reason, 0 if self._renames.sees_map() else STALLED_SECONDS
+            sees_map = self._renames.sees_map()
+            self.not_ready = NotReady(reason, by_policy=sees_map)
+            self._stalled_after = 0 if sees_map else STALLED_SECONDS
         else:
             self._gave_up_because = self._gave_up_because or self._join.shortfall()
             self._turn_ready()
@@ -220,7 +228,7 @@ class Bootstrap:
         self._sources = Sources()
         self._logged_reason = self._gave_up_because = None
         self._logged_stall, self._stalled_after = False, STALLED_SECONDS
-        self.phase, self.not_ready_reason = Phase.COPYING, "this node needs a copy of the map"
+        self.phase, self.not_ready = Phase.COPYING, NotReady("this node needs a copy of the map")
         self.reads.set_ready(False)
         self._restraint.begin()
 
@@ -235,7 +243,7 @@ class Bootstrap:
         if self._renames:
             self._copy.on_missed(self._renames.shortfalls())
             self._renames = None
-        self.phase, self.not_ready_reason = Phase.READY, None
+        self.phase, self.not_ready = Phase.READY, None
         self.reads.set_ready(True)
         if cause := (self._logged_reason and self._gave_up_because) or self.incomplete_reason:
             log.warning("ready, but the map may be incomplete", extra={"because": cause})

@@ -119,6 +119,22 @@ class Wait(NamedTuple):
     reason: str
     stalled_after: float = STALLED_SECONDS
     """Seconds since the bootstrap began from which this wait is a problem."""
+    by_policy: bool = False
+    """Whether only the strict policy makes the node wait."""
+
+
+class NotReady(NamedTuple):
+    """Why a node is not ready: a sentence for people, and the fields by which its peers and the doctor decide."""
+
+    reason: str
+    has_map: bool = False
+    by_policy: bool = False
+    """Whether only the strict policy makes the node wait."""
+
+
+def strict_wait(cause: str, stalled_after: float) -> Wait:
+    """Returns the wait without a limit that the strict policy demands."""
+    return Wait(math.inf, f"{cause} {STRICT}", stalled_after, by_policy=True)
 
 
 def is_sign_of_map(verdict: Verdict) -> bool:
@@ -138,10 +154,10 @@ def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
     if situation.is_strict and (blocking or situation.is_called):
         if is_copying:
             return Wait(math.inf, _COPYING)
-        return Wait(math.inf, f"{blocking[0] if blocking else _CALLED} {STRICT}", stalled_after=0)
+        return strict_wait(blocking[0] if blocking else _CALLED, stalled_after=0)
     if situation.is_strict and situation.silent_ready_pod:
         # The list may lag behind a pod's end, so this is no problem at first.
-        return Wait(math.inf, f"{situation.silent_ready_pod} {STRICT}", stalled_after=STALL_TIMEOUT_SECONDS)
+        return strict_wait(situation.silent_ready_pod, stalled_after=STALL_TIMEOUT_SECONDS)
     counts_as = _COUNTS_AS[situation.is_strict]
     wait = _limited_wait(Counter(counts_as.get(verdict, verdict) for verdict, _ in findings), situation)
     causes = [cause for _, cause in findings if cause]

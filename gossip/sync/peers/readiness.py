@@ -10,19 +10,14 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from gossip.config.settings import DEFAULT_HEALTH_PORT, Settings
+from gossip.net.http import reasons
 from gossip.parsing.address import Address
-from gossip.sync.wire.faults import BUSY
+from gossip.sync.compat import reason_of_unreadiness
 from gossip.sync.wire.http_heads import MAX_ERROR_BYTES, ResponseHead
-from gossip.sync.wire.messages import MESSAGE_BUDGET, OTHER_CLUSTER, PeerDead, PeerFault
+from gossip.sync.wire.messages import MESSAGE_BUDGET, PeerDead, PeerFault
 
 STOPPING = "this node is stopping"
-"""The text of a stopping node's 503. Such a node is unready, but still has its map. All releases send this text."""
-
-COPIED = "this node has copied the map"
-"""How the text of the 503 begins while a new node has the map, but still joins its peers."""
-
-_STARTING = re.compile("this node|known addresses|no peer has been found")
-"""Is found in each other reason for which a node of any release is not ready."""
+"""The text of a stopping node's 503. Earlier releases match it."""
 
 SMALL_MESSAGES_ONLY = "only small messages pass, and large ones time out; check the network's MTU, and the peer's CPU"
 """The diagnosis for a peer that answers a small request, but not a large one."""
@@ -52,6 +47,16 @@ class Readiness(Enum):
     """No node has answered."""
 
 
+_READINESS = {
+    (403, reasons.OTHER_CLUSTER): Readiness.OTHER_CLUSTER,
+    (503, reasons.STARTING): Readiness.STARTING,
+    (503, reasons.COPIED): Readiness.HAS_MAP,
+    (503, reasons.STOPPING): Readiness.HAS_MAP,
+    (503, reasons.BUSY): Readiness.UNKNOWN,
+}
+"""By status and reason code."""
+
+
 class ForeignMap(NamedTuple):
     """Whether the node at an address has the map of another cluster, and which pods share that map."""
 
@@ -71,7 +76,7 @@ def ask_readiness(settings: Settings, get: Get, peer: Address) -> Readiness:
     """Returns what the node at `peer` says, on its peer port or, with TLS, on its health port. Blocks for up to 2 s."""
     for address in _plain_addresses(settings, peer):
         with suppress(*_FAILURES):
-            readiness, _ = _ask(get, address, settings.cluster_name, _TIMEOUT_SECONDS)
+            readiness, _ = _ask(get, address, settings.cluster_name, _TIMEOUT_SECONDS, unforeseen=Readiness.HAS_MAP)
             if readiness is not Readiness.UNKNOWN:
                 return readiness
     return Readiness.UNKNOWN
@@ -99,8 +104,8 @@ def _plain_addresses(settings: Settings, peer: Address) -> list[Address]:
 
 
 def _ask_foreign_map(get: Get, address: Address, own_cluster: str) -> ForeignMap | None:
-    for_this_cluster, pod = _ask(get, address, own_cluster, _FOREIGN_TIMEOUT_SECONDS)
-    for_its_cluster, _ = _ask(get, address, cluster=None, timeout=_FOREIGN_TIMEOUT_SECONDS)
+    for_this_cluster, pod = _ask(get, address, own_cluster, _FOREIGN_TIMEOUT_SECONDS, unforeseen=Readiness.UNKNOWN)
+    for_its_cluster, _ = _ask(get, address, None, _FOREIGN_TIMEOUT_SECONDS, unforeseen=Readiness.HAS_MAP)
     if Readiness.UNKNOWN in (for_this_cluster, for_its_cluster):
         return None
     exists = for_this_cluster is Readiness.OTHER_CLUSTER and for_its_cluster is Readiness.HAS_MAP
@@ -110,19 +115,17 @@ def _ask_foreign_map(get: Get, address: Address, own_cluster: str) -> ForeignMap
     return ForeignMap(exists=True, peers=_PEER_NAME.findall(body.decode())) if head.status == 200 else None
 
 
-def _ask(get: Get, address: Address, cluster: str | None, timeout: float) -> tuple[Readiness, str]:
-    """Returns the readiness that a node of `cluster` is told, and the pod's name if it is told. Raises `_FAILURES`."""
+def _ask(
+    get: Get, address: Address, cluster: str | None, timeout: float, unforeseen: Readiness
+) -> tuple[Readiness, str]:
+    """Returns the readiness that a node of `cluster` is told, and the pod's name if it is told. Raises `_FAILURES`.
+
+    `unforeseen` is the result for an unknown reason code: the one with which the caller goes on waiting for the map.
+    """
     headers = {CLUSTER_HEADER: cluster_hash(cluster)} if cluster else {}
     head, body = get(address, "/readyz", timeout, MAX_ERROR_BYTES, headers)
-    readiness = _readiness_of(head.status, body.decode(errors="replace")) if head.has_node_text else Readiness.UNKNOWN
+    if reason := reason_of_unreadiness(head, body.decode(errors="replace")):
+        readiness = _READINESS.get((head.status, reason), unforeseen)
+    else:
+        readiness = Readiness.HAS_MAP if head.status == 200 and head.has_node_text else Readiness.UNKNOWN
     return readiness, unquote(head.pod)
-
-
-def _readiness_of(status: int, text: str) -> Readiness:
-    if status == 403 and text.startswith(OTHER_CLUSTER):
-        return Readiness.OTHER_CLUSTER
-    if status == 200 or text.startswith((STOPPING, COPIED)):
-        return Readiness.HAS_MAP
-    if status == 503 and _STARTING.search(text) and BUSY not in text:
-        return Readiness.STARTING
-    return Readiness.UNKNOWN

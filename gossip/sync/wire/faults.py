@@ -5,7 +5,7 @@
 | a node's 403 that names another cluster | `OtherCluster` | no |
 | no answer in time, or half an answer | `PeerTimedOut`, `PeerFault` | no sign of one |
 | the connection is closed, or a proxy's 502 to 504 | `NobodyListens` | no sign of one |
-| another error that nodes send to nodes | `PeerRefused` and its subclasses | yes |
+| another error that nodes send, or any other reason code | `PeerRefused` and its subclasses | yes |
 | a TLS error, or an answer without a valid signature | `TlsFailed`, `NotAuthenticated` | yes |
 | anything else | `UnexpectedAnswer` | yes |
 
@@ -16,13 +16,13 @@ import re
 import ssl
 
 from gossip.net.errors import CLOSED
+from gossip.net.http import reasons
 from gossip.parsing.address import Address
 from gossip.security.signing import SignatureError
+from gossip.sync.compat import reason_of_refusal
 from gossip.sync.wire.codec import DecompressionError, MalformedMessage
 from gossip.sync.wire.http_heads import ResponseHead
 from gossip.sync.wire.messages import (
-    NOT_ADMITTED,
-    OTHER_CLUSTER,
     OTHER_CLUSTER_ADVICE,
     TLS_STEPS,
     CertificateExpired,
@@ -40,12 +40,6 @@ from gossip.sync.wire.messages import (
     TlsNotAccepted,
     UnexpectedAnswer,
 )
-
-_OTHER_CLUSTER_TEXTS = (OTHER_CLUSTER, "the nodes belong to different clusters", "the peer's cluster is")
-"""How a node's 403 to another cluster begins: since release 0.6, from 0.3 to 0.5, and before."""
-
-BUSY = "; try again"
-"""Is part of the 503 of a node at one of its limits, in all releases."""
 
 _NODE_ERRORS = {
     400: PeerRefused,
@@ -65,13 +59,14 @@ def answer_fault(address: Address, head: ResponseHead, body: bytes) -> PeerFault
     """Returns the fault for an HTTP response that has no message."""
     status, text = head.status, body.decode(errors="replace").strip()
     message = f"{address} answered {status}: {text}"
-    if status == 403 and text.startswith(_OTHER_CLUSTER_TEXTS):
+    reason = reason_of_refusal(head, text)
+    if status == 403 and reason == reasons.OTHER_CLUSTER:
         return OtherCluster(f"{message}; {OTHER_CLUSTER_ADVICE}")
-    if NOT_ADMITTED in text:
+    if reason == reasons.NOT_ADMITTED:
         return NotAdmitted(message)
     if head.has_node_text and status in _NODE_ERRORS:
         return _NODE_ERRORS[status](message)
-    if head.has_node_text and status == 503 and BUSY in text:
+    if reason:  # `BUSY`, or a code of a later release
         return PeerBusy(message)
     if status in (502, 503, 504):
         return NobodyListens(f"{address} is not reachable: a proxy answered {_quote(status, text)}")

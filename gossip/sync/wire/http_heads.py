@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from gossip.net.http import reasons
 from gossip.net.http.response import TEXT
 from gossip.parsing.address import Address
 from gossip.security.signing import SIGNATURE_HEADER
@@ -49,6 +50,8 @@ class ResponseHead(NamedTuple):
     """The Content-Type; empty if there is none, or it is that of a message."""
     pod: str = ""
     """The value of `POD_HEADER`; empty if there is none."""
+    reason: str = ""
+    """The reason code; empty if there is none."""
 
     @property
     def has_node_text(self) -> bool:
@@ -144,6 +147,7 @@ def head_of(status: int, is_http_1_1: bool, fields: Iterable[tuple[str, str]], s
         signature=headers.get(SIGNATURE_HEADER.lower(), ""),
         content_type="" if content_type.startswith(CONTENT_TYPE) else content_type,
         pod=headers.get(POD_HEADER.lower(), ""),
+        reason=headers.get(reasons.HEADER.lower(), ""),
     )
 
 

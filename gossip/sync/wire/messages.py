@@ -126,8 +126,7 @@ MAYBE_OTHER_CLUSTER = "if it belongs to another application, correct the Service
 """Advice for a refusal, because nodes up to release 0.9 refuse a stranger before they look at its cluster."""
 
 NOT_ADMITTED = "discovery does not list the sender (PEER_ADMISSION=discovered)"
-"""The text of the 503 response to a sender that is no known peer. It tells that response from the 503 of a busy node or
-of a proxy."""
+"""The text of the 503 response to a sender that is no known peer. Earlier releases match it."""
 
 
 class NotAdmitted(PeerBusy):
@@ -137,7 +136,7 @@ class NotAdmitted(PeerBusy):
 
 
 OTHER_CLUSTER = "this node belongs to another cluster"
-"""The text of the 403 response to a node of another cluster. It tells that response from the 403 of a proxy."""
+"""The text of the 403 response to a node of another cluster. Earlier releases match it."""
 
 OTHER_CLUSTER_ADVICE = (
     "pods of one application need the same CLUSTER_NAME, so undo a rollout that has changed it; if the peer is another "

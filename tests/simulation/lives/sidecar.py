@@ -19,7 +19,7 @@ from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.pusher import push_timeout
 from gossip.sync.push.replicator import announce_leave
 from gossip.sync.wire import codec
-from gossip.sync.wire.http_heads import POD_HEADER, ResponseHead
+from gossip.sync.wire.http_heads import head_of
 from gossip.sync.wire.messages import PeerFault, SignatureRejected
 from tests.simulation.lives.virtual_time import Process
 from tests.support.outside import FakeNetwork, fake_context
@@ -130,8 +130,8 @@ class Sidecar(Process):
             raise ConnectionRefusedError("the health port is closed")
         fields = {name.lower().encode(): value.encode() for name, value in headers.items()}
         response = self._network.request(self, address, 0, timeout, lambda peer: (peer.readyz(fields), 0))
-        body, pod = b"".join(response.body), dict(response.headers).get(POD_HEADER, "")
-        return ResponseHead(response.status, 0, len(body), False, "", False, "", response.content_type, pod), body
+        head = head_of(response.status, False, [("Content-Type", response.content_type), *response.headers])
+        return head, b"".join(response.body)
 
 
 class _Records(list):

@@ -159,7 +159,9 @@ def test_preflight_request_of_an_allowed_origin_needs_no_token() -> None:
 def test_request_without_a_valid_token_is_refused(method: str, headers: dict[str, str]) -> None:
     message = "this node wants a token: send Authorization: Bearer <token>, with a token from CLIENT_TOKEN_FILE"
     response = respond(AccessControl(route, tokens=lambda: (b"one", b"two")), method, **headers)
-    assert response == text_response(401, message, (("WWW-Authenticate", "Bearer"),))
+    assert response == text_response(
+        401, message, (("WWW-Authenticate", "Bearer"), ("Gossip-Reason", "token-required"))
+    )
 
 
 @pytest.mark.parametrize("header", ["Bearer one", "bearer two", "BEARER  one"])

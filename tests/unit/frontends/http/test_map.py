@@ -18,7 +18,7 @@ from tests.support.fakes import NOON, next_head, request_of, socket_with, text_o
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.keyspace.cluster import Cluster
 
-ABSENT = text_response(404, "none of the keys asked for is in the map")
+ABSENT = text_response(404, "none of the keys asked for is in the map", (("Gossip-Reason", "absent"),))
 ETAG = '"1700000000000000-0000000000000001"'
 
 
