@@ -192,7 +192,7 @@ def _explain_port_error(error: PortUnavailable, settings: Settings) -> str:
     The message names the flag that chooses another port. If REDIS_PORT or MEMCACHED_PORT came from the environment, it
     says how to turn the port off instead, because the node may have inherited the variable from an application.
     """
-    name = str(error).partition(" ")[0]
+    name = error.name
     flag = "--" + name.lower().replace("_", "-")
     if name in ("REDIS_PORT", "MEMCACHED_PORT") and settings.sources[name.lower()] == ENVIRONMENT:
         advice = f"if the environment variable {name} is meant for another program, start the node with {flag}=''"

@@ -457,6 +457,11 @@ class Settings:
     @property
     def scripts_refusal(self) -> str:
         """Why the Redis port refuses Lua scripts, and how to allow them; empty if it runs them."""
+        return self.scripts_ban or ("" if find_spec("lupa") else SCRIPTS_NEED_LUPA)
+
+    @property
+    def scripts_ban(self) -> str:
+        """Why these settings forbid Lua scripts, and how to allow them; empty if they allow them."""
         if not self.redis_scripts:
             return "scripts are turned off; set REDIS_SCRIPTS=on to run them"
         if self.redis_scripts == "auto" and is_reachable(self.client_host) and not self.client_token_file:
@@ -464,7 +469,7 @@ class Settings:
                 "scripts are off, because this port is open beyond localhost without a token; set CLIENT_TOKEN_FILE, "
                 "or REDIS_SCRIPTS=on"
             )
-        return "" if find_spec("lupa") else SCRIPTS_NEED_LUPA
+        return ""
 
     @property
     def opens_health_port(self) -> bool:

@@ -16,6 +16,13 @@ from gossip.parsing.address import ALL_INTERFACES
 class PortUnavailable(Exception):
     """A port cannot be opened; the text says which one, and why."""
 
+    def __init__(self, name: str, port: int, problem: str) -> None:
+        super().__init__(f"{name} {port} {problem}")
+        self.name = name
+        """The port's setting, such as `CLIENT_PORT`."""
+        self.port = port
+        self.problem = problem
+
 
 S = TypeVar("S", bound=Listener)
 
@@ -57,7 +64,7 @@ def open_servers(
         if isinstance(error, PermissionError) and fallback is not None:
             return open_servers(hosts, fallback, make, lenient, name=name, memory_budgets=memory_budgets)
         reason = error.strerror or error
-        raise PortUnavailable(f"{name} {port} cannot be opened at {' and '.join(hosts)} ({reason})") from error
+        raise PortUnavailable(name, port, f"cannot be opened at {' and '.join(hosts)} ({reason})") from error
 
 
 def _open_all(

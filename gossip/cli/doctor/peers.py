@@ -257,8 +257,9 @@ class PeerCheck:
                 "still sync",
             )
         except PeerFault as fault:
-            problem = self.explain(address, fault)
-            is_silent = fault.kind in SILENCE_KINDS and problem != SMALL_MESSAGES_ONLY
+            if self._answers_only_small_requests(address, fault):
+                return wrong(subject, SMALL_MESSAGES_ONLY)
+            problem, is_silent = self._explain_fault(address, fault), fault.kind in SILENCE_KINDS
             return self._judge_silence(address, problem, node, is_ready) if is_silent else wrong(subject, problem)
         if reply.message.sender.node_id == local_node_id:
             return ok(subject, "the node that runs here")
@@ -289,6 +290,15 @@ class PeerCheck:
 
     def explain(self, address: Address, fault: PeerFault) -> str:
         """Returns a diagnosis, with advice, of the `fault` that occurred in contacting the program at `address`."""
+        if self._answers_only_small_requests(address, fault):
+            return SMALL_MESSAGES_ONLY
+        return self._explain_fault(address, fault)
+
+    def _answers_only_small_requests(self, address: Address, fault: PeerFault) -> bool:
+        """Returns whether a peer has timed out, but tells its readiness. Even a TLS handshake can be too large."""
+        return isinstance(fault, PeerTimedOut) and self._readiness(address) is not Readiness.UNKNOWN
+
+    def _explain_fault(self, address: Address, fault: PeerFault) -> str:
         if isinstance(fault, TlsFailed) and self._readiness(address) is Readiness.OTHER_CLUSTER:
             return f"belongs to another cluster than {self._settings.cluster_name!r}: {OTHER_CLUSTER_ADVICE}"
         if isinstance(fault, (SignatureRejected, NotAuthenticated)):
@@ -309,8 +319,6 @@ class PeerCheck:
             return f"{fault}: check that this is a node's PEER_PORT, and allow it in the policy of your mesh or proxy"
         if isinstance(fault, NobodyListens):
             return f"{fault}: check that this is the PEER_PORT of a running node, and that no proxy denies it"
-        if isinstance(fault, PeerTimedOut) and self._readiness(address) is not Readiness.UNKNOWN:
-            return SMALL_MESSAGES_ONLY  # even a TLS handshake can be too large
         return f"a program listens there, but {fault}"
 
 

@@ -186,7 +186,8 @@ class PortCheck:
         try:
             servers = open_servers(hosts, port, make, lenient=lenient, fallback=fallback, name=name)
         except PortUnavailable as error:
-            return wrong(subject, f"{str(error).removeprefix(f'{subject} ')}: {_port_advice(error.__cause__, name)}")
+            problem = error.problem if error.port == port else error  # the subject doesn't name the fallback
+            return wrong(subject, f"{problem}: {_port_advice(error.__cause__, name)}")
         for server in servers:
             server.server_close()
         if not port:

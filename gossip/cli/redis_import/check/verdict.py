@@ -20,7 +20,7 @@ from gossip.cli.redis_import.check import commands
 from gossip.cli.redis_import.check.cache import FEW_BYTES, FEW_KEYS
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, KeyGroup, Kind
 from gossip.cli.redis_import.keys import Obstacle
-from gossip.config.settings import SCRIPTS_NEED_LUPA, Settings
+from gossip.config.settings import Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
 from gossip.keyspace.policy import ALLKEYS_LRU, CACHED, POLICIES, PROTECTED, EvictionPolicy
 from gossip.observability.near_limit import WARN_FROM
@@ -243,13 +243,12 @@ def _check_sorted_sets(facts: Facts) -> Iterator[Finding]:
 def _check_scripts(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     if not RUNS_SCRIPT & {*(facts.calls or ())}:
         return
-    refusal = settings.scripts_refusal
-    if refusal == SCRIPTS_NEED_LUPA:  # this Python need not be the one that will run the nodes
+    if ban := settings.scripts_ban:
+        yield _Advice(wrong("scripts", f"clients run Lua scripts, but {ban}"), "REDIS_SCRIPTS=on")
+    elif settings.scripts_refusal:  # this Python need not be the one that will run the nodes
         yield _Advice(
             warning("scripts", "clients run Lua scripts: the image has lupa for them, but this Python hasn't")
         )
-    elif refusal:
-        yield _Advice(wrong("scripts", f"clients run Lua scripts, but {refusal}"), "REDIS_SCRIPTS=on")
     else:
         yield _Advice(ok("scripts", "Gossipcar runs Lua scripts, but without the libraries cmsgpack and struct"))
 

@@ -56,9 +56,6 @@ MIN_EXPIRY, MAX_EXPIRY = 10**15, 10**17
 A time that a client gives in seconds, milliseconds or nanoseconds by mistake is outside this range.
 """
 
-FOR_SECONDS_USE_TTL = "; for seconds from now, use ttl"
-"""The end of the error for an invalid `expiry`."""
-
 _SMALL_JSON_BYTES = 4096
 """JSON of up to this many bytes is parsed within about a millisecond."""
 
@@ -286,11 +283,18 @@ def _parse_base64(key: str, encoded: object) -> bytes:
     raise HttpError(422, f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
 
 
+class InvalidExpiry(HttpError):
+    """An entry's `expiry` is no valid time. `problem` is the message without its advice to use a TTL."""
+
+    def __init__(self, key: str) -> None:
+        self.problem = f"the expiry of {key[:100]!r} must be a number of microseconds since 1970, or null"
+        super().__init__(422, f"{self.problem}; for seconds from now, use ttl")
+
+
 def _parse_expiry(key: str, expiry: object) -> int:
     """Returns an entry's `expiry` field in microseconds since the Unix epoch, or 0 for none. Raises HttpError 422."""
     if expiry is None:
         return 0
     if _is_number(expiry) and (expiry == 0 or MIN_EXPIRY <= expiry <= MAX_EXPIRY):
         return int(expiry)
-    allowed = "a number of microseconds since 1970, or null"
-    raise HttpError(422, f"the expiry of {key[:100]!r} must be {allowed}{FOR_SECONDS_USE_TTL}")
+    raise InvalidExpiry(key)

@@ -15,7 +15,7 @@ from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
 from gossip.frontends.http.flag_types import explain_boolean, explain_quoted_number
 from gossip.frontends.http.formats.json_input import (
-    FOR_SECONDS_USE_TTL,
+    InvalidExpiry,
     check_form,
     lacks_value,
     load_document,
@@ -111,8 +111,8 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
         # `parse_entries` has respelled the fields.
         key = next(key for key, entry in values.items() if entry.get("ttl") is not None)
         raise HttpError(422, f"values to start with cannot have a ttl; remove it from {key[:100]!r}") from None
-    except HttpError as error:
-        raise HttpError(error.response.status, str(error).removesuffix(FOR_SECONDS_USE_TTL)) from None
+    except InvalidExpiry as error:
+        raise HttpError(422, error.problem) from None
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
     mistyped = (
