@@ -212,7 +212,7 @@ def test_wording_does_not_decide_whether_a_peer_has_the_map(form):
         **dict.fromkeys(WITHOUT_MAP | HELD_BY_POLICY, "STARTING"),
         **dict.fromkeys([*WITH_MAP, "stopping"], "HAS_MAP"),
         "foreign check": "OTHER_CLUSTER",
-        "no memory": "UNKNOWN",
+        **dict.fromkeys(["no memory", "no token", "wrong port"], "UNKNOWN"),
     }
     assert {name: readiness_of(form(name)) for name in expected} == expected
 

@@ -53,6 +53,9 @@ _READINESS = {
     (503, reasons.COPIED): Readiness.HAS_MAP,
     (503, reasons.STOPPING): Readiness.HAS_MAP,
     (503, reasons.BUSY): Readiness.UNKNOWN,
+    # PEERS may name a client port by mistake.
+    (401, reasons.TOKEN_REQUIRED): Readiness.UNKNOWN,
+    (404, reasons.UNKNOWN_PATH): Readiness.UNKNOWN,
 }
 """By status and reason code."""
 

@@ -5,7 +5,7 @@
 | a node's 403 that names another cluster | `OtherCluster` | no |
 | no answer in time, or half an answer | `PeerTimedOut`, `PeerFault` | no sign of one |
 | the connection is closed, or a proxy's 502 to 504 | `NobodyListens` | no sign of one |
-| another error that nodes send, or any other reason code | `PeerRefused` and its subclasses | yes |
+| another error that nodes send, or an unknown reason code | `PeerRefused` and its subclasses | yes |
 | a TLS error, or an answer without a valid signature | `TlsFailed`, `NotAuthenticated` | yes |
 | anything else | `UnexpectedAnswer` | yes |
 
@@ -66,7 +66,7 @@ def answer_fault(address: Address, head: ResponseHead, body: bytes) -> PeerFault
         return NotAdmitted(message)
     if head.has_node_text and status in _NODE_ERRORS:
         return _NODE_ERRORS[status](message)
-    if reason:  # `BUSY`, or a code of a later release
+    if reason and reason != reasons.UNKNOWN_PATH:  # `BUSY`, or a code of a later release
         return PeerBusy(message)
     if status in (502, 503, 504):
         return NobodyListens(f"{address} is not reachable: a proxy answered {_quote(status, text)}")
