@@ -18,7 +18,7 @@ async def start():
     mirror = client.follow("flags/", lambda *_: changed.set())
     streams = client.watch("unused"), client.subscribe("unused")
     for stream in streams:
-        threading.Thread(target=list, args=[stream], daemon=True).start()
+        threading.Thread(target=list, args=[stream]).start()
     client.put("flags/a", "on")
     assert changed.wait(30)
     client.get_or_compute("report", lambda: "text", ttl=60)
@@ -27,6 +27,7 @@ async def start():
 
 for opened in asyncio.run(start()):
     opened.close()
+client.close()
 """
 
 
