@@ -19,7 +19,11 @@ class _PortableSelector(selectors.DefaultSelector):
     """Replaces epoll on systems without it."""
 
     def poll(self, seconds: float | None) -> list[tuple[int, int]]:
-        return [(key.fd, events) for key, events in self.select(seconds)]
+        """Returns each ready file descriptor once, with its events. kqueue reports reading and writing apart."""
+        ready: dict[int, int] = {}
+        for key, events in self.select(seconds):
+            ready[key.fd] = ready.get(key.fd, 0) | events
+        return [*ready.items()]
 
 
 def new_selector() -> _PortableSelector:

@@ -1,8 +1,11 @@
 """Nodes, the demo and the smoke tests work without the system calls that Windows lacks.
 
-The stage `laptop` of `.ci/run` runs the quick tests like on macOS. The last test here checks that imitation.
+The stage `laptop` of `.ci/run` runs the quick tests like on macOS. The last tests here use that imitation.
 """
 
+import select
+import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -11,8 +14,12 @@ import pytest
 import requests
 
 from tests.support.cluster import peers_flag
+from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
+from tests.support.resp import connected, encode
+
+LIKE_MACOS = {"PYTHONPATH": str(ROOT / "tests/support/like_macos")}
 
 
 @pytest.fixture
@@ -85,4 +92,41 @@ def test_imitation_of_macos_reaches_a_child_with_its_own_environment(code: str, 
     parent = "import subprocess, sys; subprocess.run([sys.executable, '-c', sys.argv[1]], env={})"
     arguments = "-c", parent, f"import select, socket; {code}"
     assert run(*arguments, environ={}).stderr == ""
-    assert error in run(*arguments, environ={"PYTHONPATH": str(ROOT / "tests/support/like_macos")}).stderr
+    assert error in run(*arguments, environ=LIKE_MACOS).stderr
+
+
+def test_imitation_of_macos_reports_reading_and_writing_apart() -> None:
+    code = (
+        "import selectors, socket; ours, theirs = socket.socketpair(); theirs.send(b'x'); "
+        "selector = selectors.DefaultSelector(); selector.register(ours, 3); "
+        "print([events for _, events in selector.select()])"
+    )
+    assert run("-c", code, environ=LIKE_MACOS).stdout == "[1, 2]\n"
+
+
+def test_all_replies_of_a_large_pipeline_arrive_on_macos() -> None:
+    (port,), value = free_ports(1), bytes(100_000)
+    pair, replies = encode("GET", "a") + encode("KEYS", "x"), b"$100000\r\n%b\r\n*0\r\n" % value
+    with (
+        RunningNode(f"--redis-port={port}", environ=LIKE_MACOS) as node,
+        socket.create_connection(("127.0.0.1", port), 30) as client,
+        connected(port) as other,
+    ):
+        other.ask("SET", "a", value)
+        client.sendall(pair * 90 + encode("SET", "b", bytes(60_000)))
+        for _ in range(200):  # each gives the pipeline a turn, until its replies fill the socket
+            other.ask("PING")
+        # While the node is paused, its full socket turns writable, and readable. The input then exceeds 64 KiB, so the
+        # pipeline goes on, with a KEYS that needs a worker.
+        freeze(node)
+        received = bytearray()
+        while select.select([client], [], [], 0.05)[0]:
+            received += client.recv(2**20)
+        client.sendall(encode("SET", "b", bytes(10_000)))
+        node.process.send_signal(signal.SIGCONT)
+        expected = replies * 90 + b"+OK\r\n" * 2
+        with client.makefile("rb") as rest:
+            received += rest.read(len(expected) - len(received))
+        assert received.replace(value, b"") == expected.replace(value, b"")
+        assert other.ask("PING") == "+PONG"
+        assert "level=error" not in node.log

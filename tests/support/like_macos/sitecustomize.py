@@ -1,10 +1,11 @@
 """Makes Linux behave like macOS where the two are known to differ, in this process and all that it starts.
 
-Python imports this file at startup when its folder is on PYTHONPATH. It doesn't imitate kqueue, the numbers of errors,
-TCP's buffers or the file system. The limit of 256 open files is left to the shell (`.ci/run`).
+Python imports this file at startup when its folder is on PYTHONPATH. It doesn't imitate the numbers of errors, TCP's
+buffers or the file system. The limit of 256 open files is left to the shell (`.ci/run`).
 """
 
 import errno
+import importlib
 import os
 import re
 import select
@@ -90,6 +91,17 @@ def _sys_attribute(name):
     return "darwin" if sys._getframe(1).f_code.co_filename.startswith(_OURS) else "linux"
 
 
+def _like_kqueue(selectors):
+    class SplittingSelector(selectors.PollSelector):
+        """Reports a socket that is readable and writable twice, because kqueue has a filter for each direction."""
+
+        def select(self, timeout=None):
+            directions = selectors.EVENT_READ, selectors.EVENT_WRITE
+            return [(key, each) for key, events in super().select(timeout) for each in directions if events & each]
+
+    selectors.DefaultSelector = SplittingSelector
+
+
 class _Popen(subprocess.Popen):
     def __init__(self, *args, env=None, **kwargs):
         env = os.environ if env is None else env
@@ -103,6 +115,7 @@ for _module, _pattern in _LACKING.items():
 if hasattr(os, "process_cpu_count"):
     os.process_cpu_count = os.cpu_count  # it has chosen sched_getaffinity
 sys.modules.pop("selectors", None)  # it has chosen epoll
+_like_kqueue(importlib.import_module("selectors"))
 socket.socket.shutdown, socket.socket.setsockopt = _shutdown, _setsockopt
 socket.socket._accept, socket.socket.listen = _accept, _listen
 socket.socketpair = _socketpair
