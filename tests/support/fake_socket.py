@@ -44,6 +44,9 @@ class FakeTimedSocket:
             return received
         raise ClientGone
 
+    def last_arrival(self) -> float:
+        return 0.0
+
     def receive_into(self, view: memoryview, deadline: float) -> int:
         if count := self._socket.recv_into(view):
             return count

@@ -40,7 +40,7 @@ class RequestHandler(BaseHTTPRequestHandler):
     def serve(self) -> None:
         """Reads and answers a request that has begun to arrive. Raises OSError."""
         server, connection, reader = self.server, self.request, self.request.reader
-        started, raw, head, request, label = reader.read_at, b"", None, None, OTHER_METHOD
+        started, raw, head, request, label = reader.arrived_at, b"", None, None, OTHER_METHOD
         try:
             raw = reader.read_head()
             head, endpoint, label = server.request_cache.get(raw) or server.request_cache.find(raw)

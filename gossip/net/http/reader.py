@@ -4,6 +4,7 @@ Bytes that follow a request stay in the buffer for the next request.
 """
 
 import io
+import math
 import re
 import time
 from collections.abc import Callable
@@ -26,6 +27,11 @@ T = TypeVar("T")
 
 _MAX_TRAILER_BYTES = 8 * 1024
 
+Sighting = tuple[MonotonicSeconds, bool]
+"""When a poll reported a socket's input, and whether it was late, so that the input may be much older."""
+UNSEEN: Sighting = math.inf, True
+"""The sighting of input that no poll has reported."""
+
 
 class Reader:
     """Reads request heads and bodies from a connection. Each read blocks until its bytes have arrived."""
@@ -45,8 +51,8 @@ class Reader:
         """The offset of the first unread byte in the buffer of received bytes."""
         self._deadline = 0.0
         """When the current head or body must be complete, in monotonic seconds; 0 until the reader first waits."""
-        self.read_at: MonotonicSeconds = 0.0
-        """When bytes were last added to the buffer."""
+        self.arrived_at: MonotonicSeconds = 0.0
+        """When the bytes that were last added to the buffer had arrived, at the latest."""
 
     @property
     def has_tls(self) -> bool:
@@ -75,12 +81,13 @@ class Reader:
             self._position += 2
         return start not in (b"", b"\r")
 
-    def receive(self, deadline: MonotonicSeconds) -> None:
+    def receive(self, deadline: MonotonicSeconds, sighting: Sighting = UNSEEN) -> None:
         """Adds the client's next bytes to the buffer. Raises the errors of `TimedSocket.receive`."""
         if self._position:
             self._buffer, self._position = self._buffer[self._position :], 0
         self._buffer += self._socket.receive(deadline)
-        self.read_at = time.monotonic()
+        seen_at, is_late = sighting
+        self.arrived_at = min(seen_at, self._socket.last_arrival()) if is_late else seen_at
 
     def read_head(self) -> bytes:
         """Returns the request line and headers of a request that has begun to arrive, with the empty line.

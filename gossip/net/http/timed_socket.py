@@ -8,6 +8,7 @@ import math
 import select
 import socket
 import ssl
+import struct
 import sys
 import threading
 import time
@@ -26,6 +27,11 @@ _READ, _WRITE = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)
 
 _MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
 """The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
+
+_SILENT_MILLISECONDS = struct.Struct("52xI")
+"""Linux's `struct tcp_info` up to `tcpi_last_data_recv`, the time since the socket last received bytes."""
+_CLOCK_MONOTONIC_COARSE = 6
+"""The ID of Linux's clock that has the resolution of `tcp_info`: one tick, which is 1 to 10 ms."""
 
 
 class _PollBySelect:
@@ -133,6 +139,15 @@ class TimedSocket:
             return bool(self._peek())
         except OSError:
             return False
+
+    def last_arrival(self) -> MonotonicSeconds:
+        """Returns a time by which the client's latest bytes had arrived. Only Linux knows an earlier one than now."""
+        seconds = 0.0
+        if sys.platform == "linux" and hasattr(socket, "TCP_INFO"):
+            with suppress(OSError, struct.error):  # a sandbox may imitate Linux only in part
+                info = self.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SILENT_MILLISECONDS.size)
+                seconds = _SILENT_MILLISECONDS.unpack(info)[0] / 1000 - time.clock_getres(_CLOCK_MONOTONIC_COARSE)
+        return time.monotonic() - max(0.0, seconds)
 
     def close_read_side(self) -> None:
         """Ends each wait for the client's bytes. On Linux, those that have arrived stay readable. Thread-safe."""

@@ -7,6 +7,7 @@ So a short request needs no switch between threads, and threads grow only with t
 - Requests start in the order in which the selector reports them. On Linux, that is the order of their arrival,
   except that a connection joins only once it is accepted, and that one from the previous poll keeps its place.
 - A turn is one request, so a long pipeline delays no other connection.
+- A request's latency begins at the poll that reports it. After a late poll, Linux is asked when the request arrived.
 - The room reads and parses nothing. It gives no mutual exclusion: handlers must be thread-safe.
 """
 
@@ -29,6 +30,10 @@ _STUCK_SECONDS = 0.1
 
 _LONG_QUEUE, _SLICE_SECONDS = 16, 0.0005
 """While over 16 connections are queued, the leader yields the GIL every 0.5 ms, so that peers get their acks."""
+
+_LATE_SECONDS, _LATE_SECONDS_PER_EVENT = 0.002, 0.0002
+"""A poll is late if the turns before it took over 2 ms, plus 0.2 ms for each connection that it reports. So asking for
+the times of arrival adds about 1 percent to the leader's work at most."""
 
 Serve = Callable[[Any, Any], object]
 """Gets a connection and its address. Gives the connection its turn, and then passes it to `add` or to `remove`."""
@@ -53,6 +58,7 @@ class WaitingRoom:
         entry itself, before `_replace` does."""
         self._seen_turn_at: MonotonicSeconds | None = None
         """When `replace_stuck_leader` first saw the current turn."""
+        self._polled_at: MonotonicSeconds = 0.0
         self._is_open = self._is_closing = False
 
     def open(self) -> None:
@@ -150,12 +156,16 @@ class WaitingRoom:
         while not self._queue:
             if self._is_closing and self._close_if_empty():
                 return False
+            busy_seconds = time.monotonic() - self._polled_at
             events = self._selector.poll(0 if self._due else None)
+            self._polled_at = now = time.monotonic()
+            sighting = now, busy_seconds > _LATE_SECONDS + _LATE_SECONDS_PER_EVENT * len(events)
             with self._lock:
                 self._queue, self._due = self._due, self._queue
                 for number, _ in events:
-                    if number in self._idle:
-                        self._queue.append(self._idle.pop(number))
+                    if waiting := self._idle.pop(number, None):
+                        waiting[0].note_input(sighting)
+                        self._queue.append(waiting)
                     elif number == self._waker.fileno():
                         self._waker.clear()
                     else:  # its turn goes on, and each poll would report it again
