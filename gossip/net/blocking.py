@@ -39,6 +39,12 @@ def about_to_block() -> None:
         callback()
 
 
+def give_way() -> None:
+    """Calls `about_to_block`, except on an event loop. For work that has begun, and so can't run again."""
+    if _thread.may_block:
+        about_to_block()
+
+
 def call_before_blocking(callback: Callable[[], object]) -> None:
     """Makes the calling thread's `about_to_block` call `callback` from now on."""
     _thread.before_blocking = callback

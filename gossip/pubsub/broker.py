@@ -46,6 +46,9 @@ It may return a `Wake`. The broker calls each distinct `Wake` once, after all pu
 queued.
 """
 
+_Run = tuple[tuple[Publication, ...], Collection[bytes]]
+"""Consecutive publications to one channel, and the patterns that match the channel."""
+
 MAX_UNREAD_BYTES = 4 * 2**20
 """Limit in bytes on the publications queued for one subscriber. A slower client is disconnected, so that it knows that
 it has missed publications."""
@@ -61,6 +64,10 @@ to a channel takes the most."""
 MAX_PATTERN_SUBSCRIPTIONS = 10_000
 """Limit on the pattern subscriptions of all clients of this node together. It bounds the work for one publication,
 which may match all of them."""
+
+_MAX_SHORT_MATCHES = 1_000
+"""A delivery to more pattern subscriptions is *long*: it takes over about 2 ms. Subscriptions by name don't count,
+because a connection has only one for each channel."""
 
 _UNSUBSCRIBE_CHUNK = 500
 """Number of subscriptions that `unsubscribe_all` ends per acquisition of the lock, which takes about 1 ms."""
@@ -91,13 +98,21 @@ class TooManyChannels(Exception):
 class Broker:
     """Keeps the subscriptions of this node's clients, and delivers local and remote publications. Thread-safe."""
 
-    def __init__(self, store: Store, is_alone: Callable[[], bool], is_ready: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        store: Store,
+        is_alone: Callable[[], bool],
+        is_ready: Callable[[], bool],
+        give_way: Callable[[], object] = lambda: None,
+    ) -> None:
         """`is_alone` returns whether the node has no peers. Publishers then never wait for the pub/sub buffer.
-        `is_ready` returns whether the node has finished its bootstrap."""
+        `is_ready` returns whether the node has finished its bootstrap. `give_way` is called in a long delivery, so that
+        another thread takes over the caller's port. It must not raise."""
         self.bridge = Bridge(store, self._on_arrival)
         """Carries batches and notices to and from peers, as entries in the store."""
         self._is_alone = is_alone
         self._is_ready = is_ready
+        self._give_way = give_way
         self._clock = store.clock
         self._started_at = store.clock.wall()
         self._lock = threading.RLock()
@@ -128,21 +143,25 @@ class Broker:
 
     # Publishing
 
-    def try_publish(self, channel: bytes, data: bytes) -> int | None:
+    def try_publish(self, channel: bytes, data: bytes, may_be_long: bool = True) -> int | None:
         """Publishes without blocking, and returns the number of local subscriptions that got the publication.
 
-        Returns None and sends nothing if the publisher would have to wait for room in the pub/sub buffer.
+        Returns None and sends nothing if the publisher would have to wait for room in the pub/sub buffer; also for a
+        long delivery, unless it `may_be_long`.
         """
         publication = Publication(channel, data)
         with self._lock:
             if self._waiting_publishers and self.must_wait(channel, data):
+                return None
+            patterns = self._patterns.matching(channel) if self._by_pattern else ()
+            if patterns and not may_be_long and self._count_matches(patterns) > _MAX_SHORT_MATCHES:
                 return None
             try:
                 self.bridge.publish(publication)
             except PublishBufferFull:
                 if not self._is_alone():
                     return None
-            return self._send_locally(publication)
+            return self._send_locally(publication, patterns)
 
     def publish(self, channel: bytes, data: bytes) -> int:
         """Sends a publication to the subscribers on all nodes. Returns the number of local subscriptions that got it.
@@ -172,7 +191,10 @@ class Broker:
         """Returns the number of local subscriptions that would get a publication to the channel now."""
         with self._lock:
             patterns = self._patterns.matching(channel) if self._by_pattern else ()
-            return len(self._by_channel.get(channel, ())) + sum(len(self._by_pattern[each]) for each in patterns)
+            return len(self._by_channel.get(channel, ())) + self._count_matches(patterns)
+
+    def _count_matches(self, patterns: Iterable[bytes]) -> int:
+        return sum(len(self._by_pattern[each]) for each in patterns)
 
     def must_wait(self, channel: bytes, data: bytes) -> bool:
         """Returns whether `publish` would block now, because the pub/sub buffer has no capacity for the publication.
@@ -197,11 +219,11 @@ class Broker:
 
     def _send(self, publication: Publication) -> int:
         self.bridge.publish(publication, force=True)
-        return self._send_locally(publication)
+        return self._send_locally(publication, self._patterns.matching(publication.channel))
 
-    def _send_locally(self, publication: Publication) -> int:
+    def _send_locally(self, publication: Publication, patterns: Collection[bytes]) -> int:
         self.published += 1
-        return self._deliver([(publication,)])
+        return self._deliver([((publication,), patterns)])
 
     # Subscribing
 
@@ -347,16 +369,20 @@ class Broker:
 
     # Delivering publications to local subscribers
 
-    def _deliver(self, runs: Iterable[tuple[Publication, ...]]) -> int:
-        """Passes each run, a tuple of publications to one channel, to the matching subscribers. Returns the number of
-        deliveries. The caller holds the lock."""
-        count = 0
+    def _deliver(self, runs: Iterable[_Run]) -> int:
+        """Passes each run to its subscribers. Returns the number of deliveries. The caller holds the lock."""
+        count = matches = 0
         wakes: set[Wake | None] = set()
-        for run in runs:
+        for run, patterns in runs:
             channel = run[0].channel
             groups: list[tuple[bytes | None, Collection[Subscriber]]] = [(None, self._by_channel.get(channel, ()))]
-            if self._by_pattern:
-                groups += [(pattern, self._by_pattern[pattern]) for pattern in self._patterns.matching(channel)]
+            for each in patterns:
+                matched = self._by_pattern.get(each, ())
+                groups.append((each, matched))
+                matches += len(matched)
+            if matches > _MAX_SHORT_MATCHES:
+                matches = 0
+                self._give_way()
             for pattern, subscribers in groups:
                 for subscriber in [*subscribers]:
                     # The callback of an earlier subscriber may have ended this subscription.
@@ -409,13 +435,13 @@ class Broker:
             if not buffer.pending:
                 del self._pending_buffers[buffer]
 
-    def _split_into_runs(self, publications: list[Publication]) -> Iterator[tuple[Publication, ...]]:
+    def _split_into_runs(self, publications: list[Publication]) -> Iterator[_Run]:
         """Groups consecutive publications to the same channel, so that a subscriber gets each group in one call."""
         if self._by_pattern:
             # A client that subscribes by channel and by pattern must get both copies of a publication before the next
             # publication, so each publication is a group of its own.
-            return ((publication,) for publication in publications)
-        return (tuple(run) for _, run in groupby(publications, attrgetter("channel")))
+            return (((each,), self._patterns.matching(each.channel)) for each in publications)
+        return ((tuple(run), ()) for _, run in groupby(publications, attrgetter("channel")))
 
     def _drop_idle_buffers(self, now: MonotonicMicros) -> None:
         for node_id, buffer in [*self._reorder_buffers.items()]:

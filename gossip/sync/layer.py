@@ -5,6 +5,7 @@ from functools import partial
 
 from gossip.clock import MonotonicSeconds
 from gossip.context import Context
+from gossip.net.blocking import give_way
 from gossip.pubsub.broker import Broker
 from gossip.store.store import Store
 from gossip.sync.bootstrap.phases import Bootstrap
@@ -63,6 +64,7 @@ class SyncLayer:
             store,
             is_alone=lambda: bootstrap.reads.is_open and not peers.view().known,
             is_ready=lambda: bootstrap.is_ready,
+            give_way=give_way,
         )
         self.replicator = replicator = network.open_replicator(store, self.broker.bridge, protocol, client)
 

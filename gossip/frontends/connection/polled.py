@@ -113,6 +113,11 @@ class PolledConnection(ABC):
         self.flush()
         self.linger()
 
+    @property
+    def is_slow_to_close(self) -> bool:
+        """Whether `on_close` needs a worker thread."""
+        return False
+
     @abstractmethod
     def on_close(self) -> None:
         """Releases the protocol's resources when the server closes the connection. May run on any thread."""

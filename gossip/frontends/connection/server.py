@@ -176,7 +176,10 @@ class CommandServer(Listener):
     def _close(self, connection: PolledConnection) -> None:
         self._poller.remove(connection)
         self._rejected.pop(connection, None)
-        self._close_unpolled(connection)
+        if connection.is_slow_to_close:
+            self.threads.submit(partial(self._close_unpolled, connection))
+        else:
+            self._close_unpolled(connection)
 
     def _close_unpolled(self, connection: PolledConnection) -> None:
         """Closes a connection that is not registered with the poller. Thread-safe."""

@@ -67,6 +67,8 @@ def subscribe(services: ApiServices, request: Request) -> Response:
     names |= {(pattern, True): None for pattern in PATTERNS.read_all(request.head.query)}
     if not names:
         raise HttpError(422, "name channels or patterns: GET /subscribe?channel=<name>&pattern=<pattern>")
+    if any(is_pattern for _, is_pattern in names):
+        about_to_block()  # one pattern can take 10 ms to compile
     encode = _encode_all_as_json if asks_for_json(request.head) else _encode_all_as_text
     subscription = Subscription(services, [*names], encode)
     feed_bytes = sum(_NAME_BYTES + len(name) for name, _ in names)

@@ -16,6 +16,7 @@ from gossip.frontends.redis.commands.spec import (
     InTransaction,
     having,
     unbounded,
+    with_patterns,
 )
 from gossip.frontends.redis.resp.replies import Reply
 from gossip.frontends.redis.session import Session
@@ -67,7 +68,7 @@ _SPECS: dict[bytes, CommandSpec] = {
     b"AUTH": CommandSpec(Session.auth, 1, 2),
     b"CLIENT": CommandSpec(Session.client, 1, ANY_NUMBER),
     b"INFO": CommandSpec(Session.info, 0, ANY_NUMBER),
-    b"CONFIG": CommandSpec(Session.config, 1, ANY_NUMBER),
+    b"CONFIG": CommandSpec(Session.config, 1, ANY_NUMBER, argument_work=with_patterns),
     b"COMMAND": CommandSpec(Session.command, 0, ANY_NUMBER),
 }
 

@@ -205,6 +205,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
         return self._replies.record.replicate_all(wanted, seconds)
 
     def _reset(self) -> Reply:
+        if self._subscriber.has_many:
+            about_to_block()
         self._transactions.close()
         self._subscriber.unsubscribe_all()
         return self._session.reset()
@@ -275,6 +277,10 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _disconnect(self) -> None:
         super()._disconnect()
         self._subscriber.discard_messages()
+
+    @property
+    def is_slow_to_close(self) -> bool:
+        return self._subscriber.has_many
 
     def on_close(self) -> None:
         super().on_close()

@@ -119,7 +119,7 @@ class Session:
 
         If the broker is at capacity, the command waits: clients expect backpressure, not an error.
         """
-        receivers = self._broker.try_publish(channel, data)
+        receivers = self._broker.try_publish(channel, data, may_be_long=False)
         if receivers is not None:
             return receivers
         about_to_block()
@@ -139,6 +139,8 @@ class Session:
 
     def unsubscribe(self, *names: bytes, is_pattern: bool = False) -> Reply:
         """UNSUBSCRIBE and PUNSUBSCRIBE: ends subscriptions, and returns a confirmation for each."""
+        if not names and self._subscriber.has_many:
+            about_to_block()
         return MultiReply(self._subscriber.unsubscribe(names, is_pattern))
 
     def pubsub(self, action: bytes, *names: bytes) -> Reply:

@@ -18,6 +18,9 @@ MAX_WAITING_BYTES = 32 * MIB
 """A subscriber with more bytes of undelivered messages is disconnected, so that it knows that it has missed messages.
 Redis has the same limit."""
 
+_MAX_SHORT_SUBSCRIPTIONS = 200
+"""Ending and confirming this many subscriptions takes about a millisecond."""
+
 _MESSAGE_OVERHEAD_BYTES = 200
 _OWN_SUBSCRIPTION_BYTES = 200
 """Bytes that a subscription takes in `Subscriber` and in the reply to SUBSCRIBE, without the channel's name and the
@@ -46,6 +49,11 @@ class Subscriber:
         self._pushed_bytes = self._taken_bytes = 0
         """Running totals of the message bytes queued and dequeued; their difference is the size of the queue. Two
         totals need no lock, because each has only one writer at a time."""
+
+    @property
+    def has_many(self) -> bool:
+        """Whether ending all subscriptions is too slow for the event loop."""
+        return len(self.subscriptions) > _MAX_SHORT_SUBSCRIPTIONS
 
     def subscribe(self, names: Sequence[bytes], is_pattern: bool) -> list[Push]:
         """Subscribes to channels or patterns, and returns a confirmation for each name.

@@ -31,6 +31,7 @@ from gossip.frontends.redis.commands.spec import (
     no_sizes,
     per_argument,
     unbounded,
+    with_patterns,
 )
 from gossip.frontends.redis.resp.replies import Reply
 from gossip.keyspace.effect import (
@@ -129,6 +130,11 @@ def _whole_values(row: CommandSpec) -> CommandSpec:
 def _all_fields(row: CommandSpec) -> CommandSpec:
     """Marks a command such as HGETALL, which decodes the whole collection of each of its keys."""
     return _whole_values(row)._replace(value_work=partial(value_work.all_fields, keys=row.keys))
+
+
+def _scan_fields(run: Handler) -> CommandSpec:
+    """Returns the row of a command such as HSCAN, which matches a collection's fields with a pattern."""
+    return _all_fields(_read(run, 2, ANY_NUMBER))._replace(argument_work=with_patterns)
 
 
 def _named_fields(row: CommandSpec, fields: slice = _LATER_ARGS) -> CommandSpec:
@@ -300,7 +306,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"HGETALL": _all_fields(_read(hashes.hgetall, 1, 1)),
     b"HKEYS": _all_fields(_read(hashes.hkeys, 1, 1)),
     b"HVALS": _all_fields(_read(hashes.hvals, 1, 1)),
-    b"HSCAN": _all_fields(_read(hashes.hscan, 2, ANY_NUMBER)),
+    b"HSCAN": _scan_fields(hashes.hscan),
     b"HRANDFIELD": _random_fields(_read(hashes.hrandfield, 1, ANY_NUMBER)),
     b"HSET": _named_fields(_atomic(hashes.hset, 3, ANY_NUMBER, _more_fields()), _FIRST_OF_PAIRS),
     b"HMSET": _named_fields(_atomic(hashes.hmset, 3, ANY_NUMBER, _more_fields()), _FIRST_OF_PAIRS),
@@ -313,7 +319,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"SMISMEMBER": _named_fields(_read(sets.smismember, 2, ANY_NUMBER)),
     b"SCARD": _read(sets.scard, 1, 1),
     b"SMEMBERS": _all_fields(_read(sets.smembers, 1, 1)),
-    b"SSCAN": _all_fields(_read(sets.sscan, 2, ANY_NUMBER)),
+    b"SSCAN": _scan_fields(sets.sscan),
     b"SRANDMEMBER": _random_fields(_read(sets.srandmember, 1, ANY_NUMBER)),
     b"SADD": _named_fields(_atomic(sets.sadd, 2, ANY_NUMBER, _more_fields())),
     b"SREM": _named_fields(_atomic(sets.srem, 2, ANY_NUMBER)),
@@ -340,7 +346,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"ZREVRANGE": _range(RangeSyntax(By.RANK, is_descending=True)),
     b"ZRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=False)),
     b"ZREVRANGEBYSCORE": _range(RangeSyntax(By.SCORE, is_descending=True)),
-    b"ZSCAN": _all_fields(_read(sorted_sets.zscan, 2, ANY_NUMBER)),
+    b"ZSCAN": _scan_fields(sorted_sets.zscan),
     b"ZADD": _named_fields(_atomic(sorted_sets.zadd, 3, ANY_NUMBER, _more_scores), _SCORED_MEMBERS),
     b"ZINCRBY": _named_fields(_atomic(sorted_sets.zincrby, 3, 3, _more_scores), _THIRD_ARG),
     b"ZREM": _named_fields(_atomic(sorted_sets.zrem, 2, ANY_NUMBER)),

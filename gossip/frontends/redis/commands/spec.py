@@ -28,6 +28,9 @@ NO_KEYS, FIRST_ARG, ALL_ARGS, EVERY_OTHER_ARG = slice(0), slice(1), slice(None),
 READ_WORK, WRITE_WORK = MAX_SHORT_WORK // MAX_SHORT_READS, MAX_SHORT_WORK // MAX_SHORT_WRITES
 """The work to read a key, and to write one, apart from any search of its value."""
 
+_MAX_SHORT_PATTERN_BYTES = 128
+"""Glob patterns of this many bytes take about a millisecond to compile, if they consist of sets such as `[^a]`."""
+
 
 class InTransaction(Enum):
     """How a command is treated between MULTI and EXEC."""
@@ -50,6 +53,11 @@ def unbounded(_args: Args) -> Work:
 def per_argument(work: Work) -> Callable[[Args], Work]:
     """Returns the `CommandSpec.argument_work` of a command that does this much work for each argument."""
     return lambda args: work * len(args)
+
+
+def with_patterns(args: Args) -> Work:
+    """The `CommandSpec.argument_work` of a command such as HSCAN, whose arguments after the first may be patterns."""
+    return unbounded(args) if sum(map(len, args[1:])) > _MAX_SHORT_PATTERN_BYTES else READ_WORK * len(args)
 
 
 def no_sizes(_args: Args, _stored: Callable[[bytes], int]) -> Iterable[tuple[bytes, int]]:
