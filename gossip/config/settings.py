@@ -502,6 +502,12 @@ TOPICS = {
 """Headings of the sections of `--help`, keyed by the field name of the first setting in each section."""
 
 
+def default_of(field_name: str) -> Any:
+    """Returns the parsed default of the setting with this field name."""
+    (setting,) = (each for each in SETTINGS if each.field == field_name)
+    return setting.type.parse(setting.default)
+
+
 def _format_value(value: object) -> object:
     """Formats a setting's value as a user would write it: booleans as on or off, and tuples with commas."""
     if isinstance(value, bool):

@@ -42,17 +42,7 @@ def _files_besides_clients(settings: Settings) -> int:
 
 def client_limits(settings: Settings) -> Limits:
     """Returns the limits of the HTTP client port, as configured by the settings."""
-    return Limits(
-        connections=settings.max_connections,
-        queues_clients=True,
-        spare_files=_files_besides_clients(settings),
-        head_bytes=settings.max_head_bytes,
-        target_bytes=settings.max_target_bytes,
-        fields=settings.max_fields,
-        idle_seconds=settings.idle_seconds,
-        request_seconds=settings.request_seconds,
-        is_configurable=True,
-    )
+    return Limits.from_settings(settings)._replace(queues_clients=True, spare_files=_files_besides_clients(settings))
 
 
 def command_port_limits(settings: Settings) -> Limits:

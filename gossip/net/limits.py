@@ -8,13 +8,14 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
+from gossip.config.settings import Settings, default_of
 from gossip.net.errors import Overloaded
 
 
 class Limits(NamedTuple):
     """The resource limits of one port. A number in parentheses is the HTTP status for exceeding that limit."""
 
-    connections: int = 512
+    connections: int = default_of("max_connections")
     """Maximum number of connections that stay open."""
     queues_clients: bool = False
     """Whether a client beyond `connections` waits for its turn, and is served on a connection that is then closed.
@@ -22,19 +23,18 @@ class Limits(NamedTuple):
     spare_files: int = 0
     """File descriptors kept free for the rest of the process, capped at half of `ulimit -n`. New connections that
     would use them are rejected (503)."""
-    head_bytes: int = 16 * 1024
+    head_bytes: int = default_of("max_head_bytes")
     """Maximum bytes of the request line and headers together (HTTP 431). Allows for long query strings."""
-    target_bytes: int = 8 * 1024
-    """Maximum bytes of path and query (HTTP 414). RFC 9112, section 3, recommends supporting 8,000 bytes."""
-    fields: int = 100
+    target_bytes: int = default_of("max_target_bytes")
+    """Maximum bytes of path and query (HTTP 414)."""
+    fields: int = default_of("max_fields")
     """Maximum number of header lines in a request (HTTP 431)."""
     chunk_line_bytes: int = 1024
     """Maximum bytes of a chunk-size line, with its extensions, or of a trailer line in a chunked body (HTTP 400)."""
-    idle_seconds: float = 75.0
-    """Seconds after which an idle connection is closed. The default exceeds the 60 s of common proxies, so that the
-    proxy closes first. With infinity, the longest-idle connection is closed only when a new one exceeds the
-    connection limit."""
-    request_seconds: float = 10.0
+    idle_seconds: float = default_of("idle_seconds")
+    """Seconds after which an idle connection is closed. With infinity, the longest-idle connection is closed only when
+    a new one exceeds the connection limit."""
+    request_seconds: float = default_of("request_seconds")
     """Timeout in seconds for each of: receiving a started request head, receiving the body (HTTP 408), and sending
     the response. It bounds how long a slow client occupies a thread."""
     handshake_seconds: float = 2.0
@@ -54,6 +54,19 @@ class Limits(NamedTuple):
     the response only after sending their whole request."""
     is_configurable: bool = False
     """Whether the node's settings choose these limits. Those of the peer port and the health port are fixed."""
+
+    @classmethod
+    def from_settings(cls, settings: Settings) -> "Limits":
+        """Returns the limits that the settings choose for clients."""
+        return cls(
+            connections=settings.max_connections,
+            head_bytes=settings.max_head_bytes,
+            target_bytes=settings.max_target_bytes,
+            fields=settings.max_fields,
+            idle_seconds=settings.idle_seconds,
+            request_seconds=settings.request_seconds,
+            is_configurable=True,
+        )
 
     def setting_hint(self, setting: str) -> str:
         """Returns the end of an error message that names the setting for a limit; empty if the limit is fixed."""
