@@ -6,7 +6,7 @@ check: .venv/check-tools
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/mypy
-	.venv/bin/python -m pytest -q tests/lint/test_structure.py
+	.venv/bin/python -m pytest -q tests/lint/test_structure.py tests/lint/test_generated.py
 	.venv/bin/python -m pytest -q
 
 # The versions are those of CI, because another ruff or mypy finds other things.

@@ -1,4 +1,4 @@
-"""The generated tables of the manual are up to date, and the written ones match a real node and the Python client."""
+"""The written tables of the manual match a real node and the Python client."""
 
 import inspect
 import re
@@ -6,7 +6,6 @@ import re
 import requests
 
 import gossip.client
-from docs.generate import generate
 from gossip.client import Client, GossipcarError
 from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
 from tests.packaging.docs.markdown import DOCS
@@ -30,11 +29,6 @@ def names(*cells):
 
 def first_column(table):
     return names(*(row[0] for row in table))
-
-
-def test_generated_tables_are_up_to_date() -> None:
-    outdated = [page.name for page, text in generate().items() if page.read_text() != text]
-    assert outdated == [], "run `python -m docs.generate`"
 
 
 def test_each_status_is_explained() -> None:
