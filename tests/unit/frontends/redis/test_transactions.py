@@ -32,7 +32,7 @@ def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.Mo
     has_begun, may_end = threading.Event(), threading.Event()
     with serving() as redis, redis.client() as same, redis.client() as other, ThreadPoolExecutor() as pool:
         broker = redis.api.services.broker
-        monkeypatch.setattr(broker, "try_publish", lambda *_: has_begun.set() or may_end.wait(30) * 0)
+        monkeypatch.setattr(broker, "try_publish", lambda *_, may_be_long: has_begun.set() or may_end.wait(30) * 0)
         pool.submit(redis.talk, transaction(("SET", "a", "half"), ("PUBLISH", "c", "x"), ("SET", "a", "whole")))
         assert has_begun.wait(30)
         over_http = pool.submit(redis.api.get, "/map/a")
@@ -45,7 +45,7 @@ def test_long_transaction_delays_only_clients_of_its_keys(monkeypatch: pytest.Mo
 def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPatch) -> None:
     may_end = threading.Event()
     with serving() as redis, ThreadPoolExecutor() as pool:
-        monkeypatch.setattr(redis.api.services.broker, "try_publish", lambda *_: may_end.wait(30) * 0)
+        monkeypatch.setattr(redis.api.services.broker, "try_publish", lambda *_, may_be_long: may_end.wait(30) * 0)
         running = pool.submit(redis.talk, transaction(("SET", "a", "1"), ("PUBLISH", "c", "x"), ("SET", "b", "1")))
         wait_until(lambda: redis.store.get(b"a"), what="the first write")
         stopping = pool.submit(redis.api.keyspace.start_draining, 30)
