@@ -90,7 +90,7 @@ def test_wait_in_a_pipeline_counts(port):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux says when a socket's bytes have arrived")
+@pytest.mark.skipif(sys.platform != "linux", reason="unavoidable: only Linux says when a socket's bytes have arrived")
 @pytest.mark.parametrize("connection", ["used", "new", "ending"])
 def test_wait_of_a_request_that_arrives_during_a_turn_counts(port, connection):
     used = port.used_connection()
