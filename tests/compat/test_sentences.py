@@ -219,7 +219,12 @@ def test_wording_does_not_decide_whether_a_peer_has_the_map(form):
 
 @each_form
 def test_wording_does_not_decide_the_kind_of_a_refusal(form):
-    expected = {"foreign message": "OtherCluster", "stranger": "NotAdmitted", "no memory": "PeerBusy"}
+    expected = {
+        "foreign message": "OtherCluster",
+        "stranger": "NotAdmitted",
+        "no memory": "PeerBusy",
+        "no connection": "PeerBusy",
+    }
     assert {name: type(answer_fault(A, *parsed(form(name)))).__name__ for name in expected} == expected
 
 

@@ -17,6 +17,7 @@ from typing import Any
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.capacity import AcceptDecision, Capacity, defer_accept, max_rejected
+from gossip.net.http import reasons
 from gossip.net.http.connection import Connection, ServerTls
 from gossip.net.http.handler import RequestHandler
 from gossip.net.http.parser import RequestHead
@@ -40,7 +41,7 @@ _MAX_DISCARDING_READS = 64
 _MAX_LOGGED_CHARACTERS = 200
 """The access log truncates a request's path, and its query, to this many characters."""
 
-_REJECTION = text_response(503, TOO_MANY_CONNECTIONS, (("Retry-After", "1"),))
+_REJECTION = text_response(503, TOO_MANY_CONNECTIONS, reasons.headers(reasons.BUSY, ("Retry-After", "1")))
 
 log = logging.getLogger("gossipcar.serving")
 access_log = logging.getLogger("gossipcar.access")
