@@ -26,6 +26,7 @@ from typing import NamedTuple, TypeVar
 from zlib import crc32
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
+from gossip.config.settings import default_of
 from gossip.store.entries.entry import INTERNAL, Entry, new_entry
 from gossip.store.hooks import Hooks
 from gossip.store.merkle import (
@@ -115,13 +116,13 @@ def _unpack(stored: _Stored) -> Entry:
 class StoreLimits(NamedTuple):
     """The limits on a store's size, on clock skew, and on how long tombstones are kept."""
 
-    store_bytes: int = 64 * 1024 * 1024
+    store_bytes: int = default_of("max_store_bytes")
     """Maximum bytes of all keys, values and attributes together."""
-    value_bytes: int = 1024 * 1024
+    value_bytes: int = default_of("max_value_bytes")
     """Maximum bytes of a value that a client of this node writes."""
-    skew_micros: int = 60 * MICROS
+    skew_micros: int = round(default_of("max_clock_skew") * MICROS)
     """Microseconds by which the timestamp of a peer's entry may be ahead of this node's wall clock."""
-    tombstone_micros: int = 24 * 3600 * MICROS
+    tombstone_micros: int = round(default_of("tombstone_ttl") * MICROS)
     """Microseconds for which a tombstone is kept, unless tombstones take more than their share of the store."""
     min_tombstone_micros: int = 300 * MICROS
     """Microseconds for which a tombstone is kept at least, unless `tombstone_micros` is less or the store is full."""
