@@ -262,12 +262,16 @@ class Checks:
             is_stalled = age - copy.began >= self._recent_seconds
             if is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in copy.sources.values()):
                 return
-        if not self._was_misled(sidecar, peer, since=age - self._recent_seconds):
+        if not self._was_misled(sidecar, peer):
             raise Violation("needless verdict", f"{sidecar} is stale for {peer}, but has missed no delete")
         self._excuse(Excuse.WRONG_CLOCK)
 
-    def _was_misled(self, *sidecars, since):
-        return any(self._truths[sidecar].misled_until >= since for sidecar in sidecars)
+    def _was_misled(self, *sidecars):
+        """Returns whether a wrong clock has lately affected a sidecar, or one whose history it has copied."""
+        since = self._timeline.age - self._recent_seconds
+        copies = (self._truths[sidecar].copy for sidecar in sidecars)
+        sources = [source for copy in copies if copy.began >= since for source in copy.sources]
+        return any(self._truths[sidecar].misled_until >= since for sidecar in (*sidecars, *sources))
 
     def _may_have_missed_delete(self, heard, peer):
         """Returns whether `peer` knows of a time long ago in which a pod had the map, and which `heard` lacks."""
@@ -302,7 +306,7 @@ class Checks:
             return Excuse.RETURN_FROM_OTHER_MAP
         if key not in self._truths[sidecar].copy.settled_deletes:
             return Excuse.RETURN_TO_SINGLE_POD
-        if self._was_misled(sidecar, sidecar.peer, since=age - self._recent_seconds):
+        if self._was_misled(sidecar, sidecar.peer):
             return Excuse.WRONG_CLOCK  # it has kept the peer from turning stale
 
         def held(holder, at):
