@@ -32,7 +32,7 @@ class RequestRefused(GossipcarError):
     """
 
     reason = ""
-    """The node's reason code, such as `token-required`; empty for most refusals."""
+    """The node's reason code, such as `token-required`; empty for most refusals. Inferred for nodes up to 0.13."""
 
     def __init__(self, status: int, sentence: str) -> None:
         super().__init__(sentence)

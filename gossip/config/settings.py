@@ -388,7 +388,6 @@ class Settings:
     max_head_bytes: int = _setting(str(16 * 1024), _size_type(256, _MIB),
         "Maximum size of an HTTP request's line and headers; larger ones get 431")
     # RFC 9110 recommends at least 8,000 bytes.
-    # RFC 9112, section 3, recommends supporting 8,000 bytes.
     max_target_bytes: int = _setting(str(8 * 1024), _size_type(64, _MIB),
         "Maximum length of an HTTP request's path and query; longer ones get 414")
     max_fields: int = _setting("100", _count_type("headers", 1, 10_000),

@@ -25,7 +25,7 @@ class Doubt:
     """The doubted values of a store. Safe to use from any thread."""
 
     def __init__(self, store: Store, synced_until: Mapping[int, UnixMicros], others_until: UnixMicros) -> None:
-        """Doubts no write after its node's timestamp in `synced_until`, or for other nodes after `others_until`."""
+        """`synced_until` has the latest timestamp to doubt by writer's ID. `others_until` applies to other writers."""
         self._store = store
         self._synced_until = synced_until
         self._others_until = others_until

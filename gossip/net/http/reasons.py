@@ -1,4 +1,4 @@
-"""Reason codes: the header that stands beside each error's sentence on which a peer, the client or a command acts.
+"""Reason codes: the values of `Gossip-Reason`, by which peers, the client and commands tell errors apart.
 
 A released code keeps its meaning and its status. Releases up to 0.13 know no codes, and match the sentences instead, so
 `tests/compat/test_sentences.py` pins those. `gossip.client.reasons` repeats the codes that the client reads.
@@ -9,7 +9,7 @@ from gossip.net.http.response import Headers
 HEADER = "Gossip-Reason"
 
 STARTING = "starting"
-"""503 of `/readyz`: the node has no map to give yet."""
+"""503 of `/readyz`: the node has no map to give yet, or compares its map because it is stale."""
 COPIED = "copied"
 """503 of `/readyz`: the node has the map, but still joins its peers."""
 STOPPING = "stopping"

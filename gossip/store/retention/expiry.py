@@ -39,8 +39,6 @@ class Expiry:
         self.tombstones = tombstones
         self.queue = ExpiryQueue()
         """The keys of all values with a TTL, ordered by expiry time."""
-        self._synced_until: UnixMicros = 0
-        """The timestamp up to which peers are known to have received this node's own writes."""
         self.unsynced = UnsyncedChanges(table, tombstones.min_lifetime)
         self._swept_at = table.clock.wall()
         """When the last complete sweep began."""
@@ -225,16 +223,15 @@ class Expiry:
 
     def _is_unsynced(self, entry: Entry) -> bool:
         """Returns whether this node wrote the entry after its last complete sync with a peer."""
-        return entry.origin == self._table.node_id and entry.stamp > self._synced_until
+        return entry.origin == self._table.node_id and entry.stamp > self.unsynced.spread_until
 
-    def adopt_gc_watermark(self, gc_watermark: UnixMicros, legacy_until: UnixMicros, synced_until: UnixMicros) -> None:
+    def adopt_gc_watermark(self, gc_watermark: UnixMicros, legacy_until: UnixMicros) -> None:
         """Adopts a peer's GC watermark, so that both nodes drop the same tombstones, and its `legacy_until`.
 
-        Peers have received this node's writes only up to `synced_until`. So the age of its later tombstones is reset,
-        and they survive to reach the peers. `Tombstones.legacy_until` explains the other time. Takes the lock itself.
+        The age of this node's unsynced tombstones is reset, so that they survive to reach the peers.
+        `Tombstones.legacy_until` explains the other time. Takes the lock itself.
         """
         table, tombstones, now = self._table, self.tombstones, self._table.clock.wall()
-        self._synced_until = synced_until
         if self.has_expired_early:
             with table.lock:
                 tombstones.withdraw_gc_watermark()
@@ -248,7 +245,7 @@ class Expiry:
 
         with table.lock:
             # A tombstone is no older than its timestamp, so a node that has synced lately has none to spare.
-            keys = tombstones.collected_early(gc_watermark, now) if gc_watermark > synced_until else []
+            keys = tombstones.collected_early(gc_watermark, now) if gc_watermark > self.unsynced.spread_until else []
         table.in_batches(keys, spare_unsynced)
         with table.lock:
             tombstones.adopt(gc_watermark, legacy_until, now)

@@ -228,7 +228,7 @@ class Tombstones:
         """Raises the GC watermark, and returns whether it rose.
 
         It rises towards the higher of the pools' watermarks. Otherwise, if tombstones exceed their quota, it rises to
-        the whole second that covers the oldest one, or to `ceiling`. It always stays `min_lifetime` behind `now`.
+        the whole second that covers the oldest one, but not above `ceiling`. It stays `min_lifetime` behind `now`.
         """
         purged_until = self._clamp(max(pool.watermark for pool in self.pools) + MICROS - 1, now)
         if purged_until > self.gc_watermark:

@@ -5,8 +5,8 @@ tell a value that its peer has deleted from one that has merely expired there (`
 
 A node is *idle* if its clients have changed nothing since its last sync. Behind a partition, its values expire, while
 a peer may renew them. If their tombstones raised its GC watermark as deletes do, that peer would turn stale. So an idle
-node keeps its tombstones beyond the quota, in the room of the expired values. It would not do to drop them and send a
-lower watermark: the node would then ignore the peer's deletes of the same age.
+node keeps its tombstones beyond the quota; they use the memory that the expired values have freed. If it dropped them
+and only sent a lower watermark, it would ignore the peer's deletes of the same age.
 """
 
 from gossip.clock import UnixMicros
@@ -64,18 +64,24 @@ class UnsyncedChanges:
 
     # Questions
 
+    @property
+    def spread_until(self) -> UnixMicros:
+        """`synced_until`, without the syncs that don't count yet, because their peer may have been cut off, too."""
+        return min(self.synced_until, self._last_sync)
+
     def would_have_expired(self, key: bytes, now: UnixMicros) -> bool:
         """Returns whether the key's value lives at the time `now` only because it was renewed since the last sync."""
         return 0 < self._former_expiries.get(hash(key), 0) <= now
 
     def gc_ceiling(self, now: UnixMicros) -> UnixMicros:
-        """Returns how far the quota and expired values may raise the GC watermark; NEVER unless the node is idle.
+        """Returns the highest GC watermark that the quota or an expired value may set.
 
-        A change counts once its tombstone could be dropped, because clients can return shortly before the peers do.
+        There is no limit once an unsynced change is so old that its tombstone could be dropped. A newer change doesn't
+        count, because clients can return shortly before the peers do.
         """
         first_change = self._first_change
         if first_change is not None and first_change <= now - self._min_lifetime:
             return NEVER
-        # Peers add a margin of a quarter lifetime to a watermark, and their last sync may be as much before this
-        # node's (`gossip.sync.histories`). A peer that was cut off earlier may have missed real deletes.
+        # One quarter is the margin that peers add (`gossip.sync.histories`), and one allows their last sync to be a
+        # little earlier. A peer that was cut off before that may have missed real deletes, so it can turn stale.
         return self._last_sync - self._min_lifetime // 2

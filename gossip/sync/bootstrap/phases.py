@@ -179,8 +179,8 @@ class Bootstrap:
         """Blocks reads until the next complete sync, because this node may have missed deletes.
 
         A node that has ended a copy has a map to serve and to hand over, so it uses the best-effort policy from now on.
-        It doesn't add its seeds again, because the peers may have deleted them. But if the peers have never had its
-        seeds, it restarts `as_new_node`.
+        It doesn't add its seeds again, because the peers may have deleted them. With `as_new_node`, it does: the node
+        has started during the partition, so its peers may never have had its seeds.
         """
         with self._lock:
             self._is_new_node |= as_new_node

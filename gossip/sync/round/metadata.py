@@ -60,7 +60,7 @@ class Metadata:
             eviction, gc = eviction._replace(until=0), gc._replace(until=0)
         store.cache.adopt_watermark(eviction.until, eviction.legacy_until, sender.latest_time, message.entries)
         self.staleness.on_message(sender, brings_copy=bool(message.entries) and message.kind is not Kind.PUSH)
-        store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until, self.staleness.own_until)
+        store.expiry.adopt_gc_watermark(gc.until, gc.legacy_until)
         return self.staleness.stale_since(sender)
 
     def is_stale(self, peer: NodeMeta) -> bool:

@@ -109,7 +109,7 @@ class MountedFile:
         except SettingError as error:
             effect = "no node can start with it, and a repair may take two minutes to reach this pod"
             return f"the changed {error}; {effect}"
-        # New pods start with this file, and this node adds its own seeds again after each copy of the map.
+        # New pods start with this file, and this node may add its own seeds again (`Bootstrap.restart`).
         self._store.tombstones.set_seeded_keys({*self._start_keys, *seeds})
         self.content = Content(seeds, written_at, problems)
         return ""

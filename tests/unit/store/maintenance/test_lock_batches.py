@@ -95,7 +95,8 @@ def test_tombstones_that_a_peer_has_collected_are_looked_at_in_batches() -> None
     store.merge((b"%d" % number, Entry(NOON - number, 2, None)) for number in range(5_000))
     wall.now += HOUR
     lock = WatchedLock(store)
-    store.expiry.adopt_gc_watermark(NOON + MICROS, 0, synced_until=NOON - 1)
+    store.expiry.unsynced.set_synced_until(NOON - 1)
+    store.expiry.adopt_gc_watermark(NOON + MICROS, 0)
     assert lock.most < 1_000
     store.remove_expired()
     assert [key for key, _ in store.items()] == [b"own"]

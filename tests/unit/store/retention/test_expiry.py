@@ -400,7 +400,7 @@ def test_dropped_entries_leave_no_trace() -> None:
 def test_deletes_take_up_to_half_of_the_store_while_a_node_of_0_2_0_may_return() -> None:
     wall = FakeWallClock()
     store = make_store(wall=wall, limits=StoreLimits(store_bytes=60_000))
-    store.expiry.adopt_gc_watermark(0, NEVER, 0)
+    store.expiry.adopt_gc_watermark(0, NEVER)
     for second in range(10):
         store.merge((b"%d" % (100 * second + key), Entry(NOON + second * MICROS, 2, None)) for key in range(100))
     wall.now += 400 * MICROS
