@@ -218,12 +218,18 @@ class Store:
         return is_new
 
     def write(
-        self, key: bytes, value: bytes, attributes: bytes = b"", condition: Condition | None = None
+        self,
+        key: bytes,
+        value: bytes,
+        attributes: bytes = b"",
+        condition: Condition | None = None,
+        by_client: bool = True,
     ) -> tuple[Entry, bool]:
         """Writes a value with its attributes. Returns the new entry, and whether the key had no value before.
 
         `attributes` is encoded metadata, such as the expiry. `condition` gets the key's current entry, and must return
-        True. Raises StoreFull, StoreDraining or ConditionFailed; the store is then unchanged.
+        True. Unless the write is `by_client`, an idle node stays idle. Raises StoreFull, StoreDraining or
+        ConditionFailed; the store is then unchanged.
         """
         table = self.table
         with self.lock:
@@ -238,7 +244,8 @@ class Store:
             if table.is_draining or not table.fits(len(key) + len(value) + len(attributes), 1):
                 self._check_writable({key: (value, attributes)})
             entry = table.write(key, value, attributes)
-            self.expiry.unsynced.on_change()
+            if by_client:
+                self.expiry.unsynced.on_change()
         if len(value) >= self._near_value_bytes:
             near_limit.note(Limit.VALUE_BYTES, len(value), self.limits.value_bytes, key)
         table.hooks.after_change()
@@ -325,11 +332,13 @@ class Store:
         self.table.hooks.after_change()
         return visible
 
-    def delete(self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False) -> int:
+    def delete(
+        self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False, by_client: bool = True
+    ) -> int:
         """Writes a tombstone for each key that has a value, and returns the number of tombstones.
 
-        With `unseen`, keys without a value get a tombstone as well, because a peer may have a value. Raises StoreFull,
-        StoreDraining or ConditionFailed.
+        With `unseen`, keys without a value get a tombstone as well, because a peer may have a value. Unless the delete
+        is `by_client`, an idle node stays idle. Raises StoreFull, StoreDraining or ConditionFailed.
         """
         table = self.table
         with self.lock:
@@ -341,6 +350,7 @@ class Store:
                 self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
             for key in deleted:
                 table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
+            if deleted and by_client:
                 self.expiry.unsynced.on_change()
         table.hooks.after_change()
         return len(deleted)

@@ -161,9 +161,9 @@ class ManagedPrefix:
 
         try:
             if seed := self._wanted(key):
-                self._store.write(key, seed.value or b"", seed.attributes, is_still_outdated)
+                self._store.write(key, seed.value or b"", seed.attributes, is_still_outdated, by_client=False)
             else:
-                self._store.delete([key], is_still_outdated)
+                self._store.delete([key], is_still_outdated, by_client=False)
         except ConditionFailed:  # a client has just written the key
             return False
         except StoreFull:
