@@ -360,7 +360,7 @@ def test_write_survives_a_lack_of_threads(monkeypatch):
 def test_thread_survives_a_bug(monkeypatch, caplog):
     with peer_ports(1) as (addresses, [store]), Writer(addresses) as node:
         with monkeypatch.context() as patch:
-            patch.setattr(node.peers, "push_targets", None)
+            patch.setattr(node.peers, "view", None)
             node.store.put(b"a", b"1")
             wait_until(lambda: "pushing updates failed" in caplog.text)
         node.store.put(b"b", b"1")
