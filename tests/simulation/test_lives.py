@@ -68,6 +68,12 @@ def test_value_that_a_successor_expires_by_its_wrong_clock_is_no_failed_handover
     assert Excuse.EXPIRY_BY_OWN_CLOCK in life.excuses
 
 
+def test_verdict_by_the_watermark_of_another_map_loses_no_write():
+    life = Life(10118)  # two paused pods return, and one first meets a pod that has started alone
+    assert not life.run()
+    assert life.excuses == {Excuse.START_BEHIND_SILENCE, Excuse.WATERMARK_OF_OTHER_MAP}
+
+
 def test_earlier_wrong_clock_does_not_excuse_a_returning_key(monkeypatch):
     FAULTS["no_staleness"](monkeypatch.setattr)
     life = Life(539)

@@ -262,9 +262,26 @@ class Checks:
             is_stalled = age - copy.began >= self._recent_seconds
             if is_stalled or any(self._may_have_missed_delete(heard, peer) for heard in copy.sources.values()):
                 return
-        if not self._was_misled(sidecar, peer):
+        if self._was_misled(sidecar, peer):
+            self._excuse(Excuse.WRONG_CLOCK)
+        elif had_same_map and self._has_watermark_of_other_map(peer, noticed):
+            self._excuse(Excuse.WATERMARK_OF_OTHER_MAP)
+        else:
             raise Violation("needless verdict", f"{sidecar} is stale for {peer}, but has missed no delete")
-        self._excuse(Excuse.WRONG_CLOCK)
+
+    def _has_watermark_of_other_map(self, peer, heard):
+        """Returns whether `peer` has adopted the GC watermark of a pod with another map, whose deletes `heard` lacks.
+
+        A watermark comes with the first message, and so before the sync that `_may_have_heard` counts.
+        """
+        since = self._timeline.age - self._recent_seconds
+        met = {each for at, *pair in self._requests if at > since and peer in pair for each in pair}
+        return any(
+            self.maps_of(other) - self.maps_of(peer)
+            and other.store.tombstones.gc_watermark == peer.store.tombstones.gc_watermark > 0
+            and self._may_have_missed_delete(heard, other)
+            for other in met
+        )
 
     def _was_misled(self, *sidecars):
         """Returns whether a wrong clock has lately affected a sidecar, or one whose history it has copied."""

@@ -24,6 +24,7 @@ class Excuse(Enum):
 
     # For a deleted key that returns, or a needless verdict
     WRONG_CLOCK = GUARANTEES, "A wrong clock counts as a long partition"
+    WATERMARK_OF_OTHER_MAP = MECHANISMS, "also those of a peer that has founded another map"
     RETURN_TO_SINGLE_POD = MECHANISMS, "The keys that it deleted itself"
     RETURN_FROM_WRITER = GUARANTEES, "wrote or renewed since its last sync"
     RETURN_FROM_OTHER_MAP = MECHANISMS, "has started without the map"
