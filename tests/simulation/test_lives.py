@@ -74,6 +74,17 @@ def test_verdict_by_the_watermark_of_another_map_loses_no_write():
     assert life.excuses == {Excuse.START_BEHIND_SILENCE, Excuse.WATERMARK_OF_OTHER_MAP}
 
 
+def test_verdict_for_deletes_that_have_passed_two_syncs_is_not_needless():
+    life = Life(20319)  # the pod in between has only answered both syncs
+    assert (life.run(), life.excuses) == (None, set())
+
+
+def test_sync_with_refused_entries_joins_a_pod_to_the_side_of_a_wrong_clock():
+    life = Life(20931)
+    assert not life.run()
+    assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
+
+
 def test_earlier_wrong_clock_does_not_excuse_a_returning_key(monkeypatch):
     FAULTS["no_staleness"](monkeypatch.setattr)
     life = Life(539)

@@ -232,10 +232,11 @@ class Checks:
             one.copy.heard = one.copy.noticed = _latest(one.copy.heard, answered)
             one.copy.answered.clear()
             self._pass_on(*one.at_opening, to=other)
+            self._pass_on(other.values, other.copy.may_have_heard, to=one)
+            initiator.synced_at = responder.synced_at = self._timeline.now
         if not result.in_sync:
             return
         other.copy.heard = _latest(other.copy.heard, answered)
-        initiator.synced_at = responder.synced_at = self._timeline.now
         for truth in (one, other):
             truth.misled_until = min(truth.misled_until, self._timeline.age)
         # After further requests, the responder can't know that its last answer has arrived.

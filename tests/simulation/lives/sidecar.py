@@ -39,7 +39,7 @@ class Sidecar(Process):
         self.shared_leads = set()
         """The leads of its wrong clocks with which a peer has agreed."""
         self.synced_at = 0.0
-        """When it last had the same entries as a peer, on the monotonic clock."""
+        """When it last finished a sync with a peer, on the monotonic clock."""
         self.successor = None
         """The sidecar to which it has handed its entries over."""
         self.peer = None
