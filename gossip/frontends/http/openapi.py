@@ -37,7 +37,7 @@ ORIGIN: Spec = {
     "pattern": "^[0-9a-f]{16}$",
     "description": "ID of the node that wrote it; a node gets a new ID when it starts",
 }
-FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$"}
+FINGERPRINT: Spec = {"type": "string", "pattern": "^[0-9a-f]{16}$", "description": "hash of a node's whole map"}
 _COLLECTION_NAMES = enumeration([f"`{each.name}`" for each in COLLECTION_TYPES], "or")
 VALUE_TYPE: Spec = {
     "type": "string",
@@ -346,8 +346,14 @@ def _error(status: int) -> Spec:
     return _response(ERRORS[status], {JSON: _ref("Problem")}, headers.get(status))
 
 
+_SYNC_STATES = (
+    "`in sync` if the last sync succeeded; `different`, the only problem, if all syncs have failed for 10 s; otherwise "
+    "`unknown`, `starting` or `leaving`"
+)
+
+
 def _schemas() -> Spec:
-    number = {"type": "number"}
+    number, boolean = {"type": "number"}, {"type": "boolean"}
     value = {"value": {**STRING, "description": "the value, if it is valid UTF-8"}, "base64": BASE64}
     entry = {
         **value,
@@ -376,41 +382,45 @@ def _schemas() -> Spec:
     }
     peer = {
         "origin": ORIGIN,
-        "name": {**STRING, "description": "host name of the pod"},
-        "version": STRING,
-        "older": {"type": "boolean"},
-        "address": _or_null(STRING),
-        "syncState": {**STRING, "description": "in sync, different, unknown, starting or leaving"},
-        "syncSinceSecs": _or_null(number),
-        "agrees": {"type": "boolean"},
-        "agreesSinceSecs": number,
-        "lastExchangeSecsAgo": number,
-        "roundTripMs": _or_null(number),
-        "clockOffsetMs": _or_null(number),
+        "name": _described(STRING, "name of the pod"),
+        "version": _described(STRING, "its release; `<0.5` if it sends none, and empty until it has begun a sync"),
+        "older": _described(boolean, "whether it runs an older minor release than this node"),
+        "address": _described(_or_null(STRING), "its peer port; null if it only sends requests"),
+        "syncState": _described(STRING, _SYNC_STATES),
+        "syncSinceSecs": _described(_or_null(number), "for how long the syncs with it have all succeeded, or failed"),
+        "agrees": _described(boolean, "whether it had the same fingerprint at the last contact"),
+        "agreesSinceSecs": _described(number, "time since `agrees` last changed"),
+        "lastExchangeSecsAgo": _described(number, "time since the last contact"),
+        "roundTripMs": _described(_or_null(number), "round-trip time; null until measured"),
+        "clockOffsetMs": _described(_or_null(number), "by how much its clock is ahead; null until measured"),
         "fingerprint": FINGERPRINT,
-        "latestStamp": MICROS,
-        "leaving": {"type": "boolean"},
+        "latestStamp": _described(MICROS, "latest timestamp that it has seen, in microseconds since 1970"),
+        "leaving": _described(boolean, "whether it is stopping"),
     }
     peers = {
         "origin": ORIGIN,
         "fingerprint": FINGERPRINT,
-        "latestStamp": MICROS,
-        "agreeing": COUNT,
-        "inSync": COUNT,
-        "outOfSync": COUNT,
-        "peers": array(_ref("Peer")),
-        "notHeard": array(STRING),
-        "noAnswer": array(STRING),
-        "left": array(STRING),
-        "neverHeard": array(STRING),
-        "lastSeen": array(_ref("Peer")),
+        "latestStamp": peer["latestStamp"],
+        "agreeing": _described(COUNT, "number of peers that agree and aren't leaving; often 0 during writes"),
+        "inSync": _described(COUNT, "number of peers that are in sync; a large cluster always has some others"),
+        "outOfSync": _described(COUNT, "number of peers that are `different` or in `noAnswer`; 0 if all is well"),
+        "peers": _described(array(_ref("Peer")), "peers with a recent contact"),
+        "notHeard": _described(array(STRING), "known addresses of all other peers"),
+        "noAnswer": _described(array(STRING), "addresses in `notHeard` that are failing"),
+        "left": _described(array(STRING), "addresses in `notHeard` whose node has announced its stop"),
+        "neverHeard": _described(array(STRING), "other addresses in `notHeard`, at which no node was ever heard"),
+        "lastSeen": _described(array(_ref("Peer")), "last nodes at the addresses in `noAnswer` and `left`"),
     }
-    totals = {"keys": COUNT, "bytes": COUNT, "unevictableBytes": COUNT}
+    totals = {
+        "keys": _described(COUNT, "number of keys that have a value"),
+        "bytes": _described(COUNT, "bytes that these keys count against MAX_STORE_BYTES"),
+        "unevictableBytes": _described(COUNT, "part of `bytes` that eviction can't free"),
+    }
     usage = {
         **totals,
-        "maxValueBytes": COUNT,
-        "prefixes": array(_ref("PrefixUsage")),
-        "largest": array(_ref("LargeValue")),
+        "maxValueBytes": _described(COUNT, "MAX_VALUE_BYTES"),
+        "prefixes": _described(array(_ref("PrefixUsage")), "the 20 key prefixes with the most bytes"),
+        "largest": _described(array(_ref("LargeValue")), "the 20 largest values"),
     }
     return {
         "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
@@ -426,8 +436,12 @@ def _schemas() -> Spec:
         "Peer": _object(peer, optional=("name", "version", "older")),
         "Usage": _object(usage),
         "PrefixUsage": _object({"prefix": STRING, **totals}),
-        "LargeValue": _object({"key": KEY, "valueBytes": COUNT, "evictable": {"type": "boolean"}}),
+        "LargeValue": _object({"key": KEY, "valueBytes": COUNT, "evictable": boolean}),
     }
+
+
+def _described(schema: Spec, description: str) -> Spec:
+    return {**schema, "description": description}
 
 
 def _ref(schema: str) -> Spec:
