@@ -1,4 +1,4 @@
-"""Measures the memory of a node whose map is full, for the table in `docs/operate/sizing.md`.
+"""Measures the memory of a node whose map is full, for the rules in `docs/operate/sizing.md`.
 
 "Memory when full" is the resident memory after clients have filled the map to MAX_STORE_BYTES. "Memory at most" is the
 peak of a node that copies twice as much from a peer, as it may after a network partition.

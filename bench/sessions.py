@@ -1,4 +1,4 @@
-"""Measures the memory of nodes that store a Redis client's sessions, for the table in `docs/operate/sizing.md`.
+"""Measures the memory of nodes that store a Redis client's sessions.
 
 The client writes at one of three nodes with default settings. Each figure is the resident memory of the largest node.
 """

@@ -1,4 +1,6 @@
-# Set these values under the key `gossipcar` in your own chart. The sidecar's log and `doctor` warn about unknown ones.
+# Set these values under the key `gossipcar` in your own chart. The sidecar's log and `doctor` warn about unknown ones,
+# and `helm template` lists them in UNKNOWN_CHART_VALUES. To unset a default, pass its null with --values or --set,
+# because Helm 4.2.0 ignores a null in your chart's own values.
 
 # A name, or {repository, tag}, which can also have `registry`, `digest` and `pullPolicy`. For that form, Helm prints
 # "skipped value ... Not a table", which is about this default, and harmless.
@@ -22,6 +24,7 @@ secretName: gossipcar-peers
 tlsSecretName: ""
 
 # Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
+# Change it with --reset-then-reuse-values: --reuse-values can keep the memory limit of a chart of 0.10 or earlier.
 mapSize: ""
 
 # How the keys of your cache begin, each in quotes: ["db1:", "cache/"]. A full map then evicts these, and keeps the
@@ -42,6 +45,7 @@ seedPrune: null
 # Further fields for the pod of `gossipcar.seedHook`, such as `imagePullSecrets`, or `volumes` for `volumeMounts`.
 # With WAIT_FOR_SUCCESSOR, `terminationGracePeriodSeconds` is 120 by default, and limits the hook's wait. With
 # `shareProcessNamespace` or `hostPID`, the hook never waits, so the map is lost if the only pod stops during the hook.
+# The pod lacks your labels, so a mesh must inject a native proxy for the whole namespace.
 seedHookPodSpec: {}
 
 # Whether this release has the objects that are named after the map: the Services, the budget, the seed's ConfigMap and

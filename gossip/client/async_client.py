@@ -178,6 +178,7 @@ class AsyncClient(ComputingOperations):
     """An asyncio client of one node, with the methods of `Client`.
 
     Tasks, event loops and forked processes may share it. Each callback may be a coroutine function, and is awaited.
+    Connections close with their event loop; before a bare `loop.close()`, run `loop.shutdown_asyncgens()`.
     """
 
     def __init__(

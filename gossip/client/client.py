@@ -189,7 +189,8 @@ class Client(Closing):
         Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
         for each change; the value is None if the key was deleted or has expired.
 
-        With `optional`, the call makes one attempt, and if no node answers, the dict stays empty until one does.
+        Raises NotReachable if no node answers. With `optional`, the call makes one attempt, and the dict stays empty
+        until a node answers. For a plain dict, call `copy()`: `dict()` raises KeyError if a key is deleted meanwhile.
         """
         refuse_coroutine_function(callback)
         return Mirror(Watch(self._connections, target("/watch", prefix=prefix)), prefix, callback, optional)
@@ -331,7 +332,7 @@ class Kept(Closing):
     def close(self) -> None:
         """Stops renewing the key's TTL and deletes the key, unless another client has overwritten it.
 
-        Does nothing in a forked child.
+        Does nothing in a forked child. This waits for a request, so gevent needs `gevent.signal_handler` for a signal.
         """
         self._cleanup.get().close()
 

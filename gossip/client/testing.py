@@ -150,7 +150,8 @@ else:
     def gossipcar() -> Iterator[PrivateNode]:
         """The pytest fixture: a private node with an empty map, which runs until the end of the test.
 
-        Meanwhile, GOSSIPCAR_URL names the node, and each client without an explicit URL reaches it.
+        Meanwhile, GOSSIPCAR_URL names the node, and each client without an explicit URL reaches it. An open `follow`
+        moves to the node within about 3 s, so poll for its values. Give other libraries `url` or `redis_url`.
         """
         with running_node() as node, _as_default(node):
             yield node

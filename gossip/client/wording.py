@@ -26,7 +26,7 @@ _SUBJECT = re.compile(r"[\w-]+(?= must be | has an ETag )|the parameter '(\w+)'"
 def as_method_of(class_name: str, module: str, function: Function) -> Function:
     """Returns a copy of `function` with the qualified name `<class_name>.<name>`, in `module`.
 
-    Python puts that name into the TypeError for an unknown or missing argument.
+    Python puts that name into a TypeError about arguments, and both clients share the original function.
     """
     copy = FunctionType(function.__code__, function.__globals__, None, function.__defaults__, function.__closure__)
     update_wrapper(copy, function)

@@ -2,6 +2,9 @@
 
 A sync keeps one connection for its requests. With a handshake and TCP's slow start for each, a distant pod would need
 twice as long to copy the map. No connection outlasts its caller's task.
+
+The round trip and the clock offset are timed after the handshakes. If a proxy connects to the peer only at the first
+request, that delay adds to the round trip, and half of it to the offset.
 """
 
 import socket
