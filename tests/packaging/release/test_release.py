@@ -3,6 +3,7 @@
 import hashlib
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 import gossip
 from tests.packaging.release.checkout import VERSION, Checkout
 from tests.support.nodes import ROOT
+from tests.support.releases import RELEASES
 
 
 @pytest.fixture
@@ -19,20 +21,32 @@ def checkout(tmp_path: Path) -> Checkout:
     return Checkout(tmp_path)
 
 
-def test_changelog_starts_with_the_current_version() -> None:
-    versions = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert versions[0] == VERSION == gossip.__version__
+def release_headings() -> list[str]:
+    """Returns the changelog's headings, newest first, without a leading `Unreleased`."""
+    headings = re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    return headings[1:] if headings[0] == "Unreleased" else headings
 
 
-def test_each_release_in_the_changelog_has_its_date() -> None:
-    headings = re.findall(r"^## .*", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert [heading for heading in headings if not re.fullmatch(r"## [\d.]+ \(\d{4}-\d\d-\d\d\)", heading)] == []
+def test_latest_release_in_the_changelog_is_the_current_version() -> None:
+    assert release_headings()[0].split()[0] == VERSION == gossip.__version__
+
+
+def test_each_release_in_the_changelog_has_the_date_of_its_commit() -> None:
+    headings = release_headings()
+    assert [heading for heading in headings if not re.fullmatch(r"[\d.]+ \(\d{4}-\d\d-\d\d\)", heading)] == []
+    # Of the two builds of 0.3.0, the first one dates the release.
+    commits = RELEASES | {"0.3.0": RELEASES["0.3.0-early"]}
+    del commits["0.3.0-early"]
+    command = ["git", "show", "--no-patch", "--format=%cs", *commits.values()]
+    dates = subprocess.check_output(command, cwd=ROOT, text=True).split()
+    assert {f"{version} ({date})" for version, date in zip(commits, dates, strict=True)} <= {*headings}
 
 
 def test_each_release_in_the_changelog_opens_with_what_it_brings() -> None:
     changelog = (ROOT / "CHANGELOG.md").read_text()
     openings = dict(re.findall(r"^## (\S+).*\n\n(.*)", changelog, re.MULTILINE))
-    assert len(openings) == changelog.count("\n## ")
+    openings.pop("Unreleased", None)
+    assert len(openings) == len(release_headings())
     assert [version for version, line in openings.items() if line.startswith(("You can upgrade", "*", "-"))] == []
 
 
