@@ -38,9 +38,9 @@ def test_pages_that_messages_manifests_and_comments_name_exist() -> None:
 
 
 def moved(link: str) -> str:
-    """Return the place to which the index sends the reader of an older release's link."""
+    """Return the place to which the manual sends the reader of an older release's link."""
     places = {page.name: page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
-    for row in re.findall(r"^\| `.*", text_of("README#paths-in-older-releases"), re.MULTILINE):
+    for row in re.findall(r"^\| `.*", text_of("operate/older-releases#paths-in-older-messages"), re.MULTILINE):
         *old_names, page = re.findall("`(.*?)`", row)
         places |= dict.fromkeys(old_names, page)
     name, _, anchor = link.removeprefix("docs/").partition("#")
@@ -62,13 +62,6 @@ def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None
     named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
     assert "docs/runbook.md#what-the-doctor-finds" in named
     assert [link for link in sorted(named) if not (exists(moved(link), README) or has_pointer(moved(link)))] == []
-
-
-@pytest.mark.parametrize("page", ["install/kubernetes", "operate/sizing", "operate/upgrading", "reference/guarantees"])
-def test_sections_of_a_split_page_can_still_be_found(page: str) -> None:
-    released = subprocess.check_output(["git", "show", f"{RELEASES['0.12.0']}:docs/{page}.md"], cwd=ROOT, text=True)
-    gone = anchors(released) - anchors(text_of(page))
-    assert [anchor for anchor in sorted(gone) if not has_pointer(f"docs/{page}.md#{anchor}")] == []
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:

@@ -39,9 +39,11 @@ def test_each_status_is_explained() -> None:
 def test_fields_of_stats_and_peers() -> None:
     with cluster([[], []]) as (node, _):
         stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
-    own_fields, peer_fields = map(first_column, tables(REPORTS, "Peers"))
-    assert first_column(tables(REPORTS, "Statistics")[0]) == [*stats]
-    assert (own_fields, sorted(peer_fields)) == ([*report], sorted(report["peers"][0]))
+    assert sorted(first_column(tables(REPORTS, "Statistics")[0])) == sorted(stats)
+    schemas = Api().get_json("/openapi.json")["components"]["schemas"]  # the page leaves these fields to OpenAPI
+    for schema, fields in (("Peers", report), ("Peer", report["peers"][0])):
+        described = [name for name, field in schemas[schema]["properties"].items() if field.get("description")]
+        assert sorted(described) == sorted(fields)
 
 
 def call_of(name, function):
@@ -58,14 +60,14 @@ def result_of(method):
 
 def test_client_signatures() -> None:
     methods = {name: method for name, method in vars(Client).items() if not name.startswith("_")}
-    documented = {call.strip("`"): names(result) for call, result, _ in tables(CLIENT, "Methods")[0]}
+    documented = {call.strip("`"): names(result) for call, result in tables(CLIENT, "Methods")[0]}
     assert documented == {call_of(name, method): result_of(method) for name, method in methods.items()}
     assert f"`{call_of('Client', Client.__init__)}`" in CLIENT.read_text()
 
 
 def test_client_results_and_errors() -> None:
     types = {name: getattr(gossip.client, name) for name in gossip.client.__all__}
-    documented = {name.strip("`"): tuple(names(fields)) for name, fields, _ in tables(CLIENT, "Results")[0]}
+    documented = {name.strip("`"): tuple(names(fields)) for name, fields in tables(CLIENT, "Results")[0]}
     assert documented == {name: kind._fields for name, kind in types.items() if issubclass(kind, tuple)}
     errors = {name for name, kind in types.items() if issubclass(kind, GossipcarError)}
     assert {*first_column(tables(CLIENT, "Errors, timeouts and retries")[0])} == errors

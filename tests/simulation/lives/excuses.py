@@ -10,8 +10,8 @@ class Excuse(Enum):
     # For a lost write
     CRASH_OF_LAST_HOLDER = GUARANTEES, "**A write survives its pod's death** only if another pod has it already."
     STOP_WITHOUT_WAIT = KEEP_THE_MAP, "without `WAIT_FOR_SUCCESSOR=on`: deleting all pods at once"
-    STOP_DURING_COPY = KEEP_THE_MAP, "It doesn't wait if it is itself still copying a running peer's map."
-    NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that it hasn't copied by then are lost."
+    STOP_DURING_COPY = KEEP_THE_MAP, "if the stopping sidecar is itself still copying the map"
+    NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that the new pod hasn't copied by then are lost."
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
     WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
     TTL_BY_CLOCK_BEHIND = (
@@ -35,7 +35,7 @@ class Excuse(Enum):
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "If all pods with the map are newer than a cached answer"
 
     # For a pod that stays unready
-    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If such pods are ready under two names, new pods of both wait"
+    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "if pods are ready under two names"
 
 
 def report(lives_by_excuse):
