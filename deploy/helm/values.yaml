@@ -16,7 +16,7 @@ serviceName: ""
 readyService: false
 
 # An existing Secret whose key `secret` holds the peer secret. Empty means no secret: nodes then admit the pods that the
-# Service lists (docs/operate/security.md).
+# Service lists (docs/operate/security.md). The chart doesn't generate it, because Argo CD would replace it at each sync.
 secretName: gossipcar-peers
 
 # An existing Secret with `tls.crt`, `tls.key` and `ca.crt`, for mutual TLS between the pods. Empty means no TLS.

@@ -21,7 +21,10 @@
 {{- end -}}
 {{- end }}
 
-{{/* The sidecar's resources. Memory that the values don't set follows the rules of docs/operate/sizing.md. */}}
+{{/*
+The sidecar's resources. Memory that the values don't set follows the rules of docs/operate/sizing.md. The request covers
+a full map, because a machine that is short of memory evicts the pods above their request, whatever their budget says.
+*/}}
 {{- define "gossipcar.resources" -}}
 {{- $mapBytes := include "gossipcar.mapBytes" . -}}
 {{- $mapMi := divf ($mapBytes | default 67108864) 1048576 -}}

@@ -382,7 +382,7 @@ def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
 
 def _memory_for_values(value_bytes: int) -> int:
     """Returns the bytes that docs/operate/sizing.md adds to the sidecar's memory limit for this MAX_VALUE_BYTES."""
-    return 128 * _MIB if value_bytes > 8 * _MIB else 0
+    return 128 * _MIB if value_bytes > 8 * _MIB else 0  # a value's JSON takes up to ten times its size
 
 
 def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
