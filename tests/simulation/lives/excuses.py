@@ -32,7 +32,7 @@ class Excuse(Enum):
 
     # For a strict pod that starts without the map
     START_BEHIND_SILENCE = KEEP_THE_MAP, "after 40 s of silence, the new pod starts with an empty map"
-    START_BEHIND_OLD_DNS = KEEP_THE_MAP, "If all pods with the map are newer than a cached answer"
+    START_BEHIND_OLD_DNS = KEEP_THE_MAP, "so new that a DNS cache doesn't list them yet"
 
     # For a pod that stays unready
     STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "if pods are ready under two names"
