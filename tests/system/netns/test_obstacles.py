@@ -228,7 +228,7 @@ OBSTACLES = {
     "limit a little too small": Obstacle(limit_of_2_mib(3), TOO_SMALL, diagnoses=1),
     "hook with too small a limit": Obstacle(both(limit_of_2_mib(3), hook), TOO_SMALL, diagnoses=1),
     "hook with another secret": Obstacle(both(Deployment.change_secret, hook), SIGNATURE),
-    "hook with TLS": Obstacle(both(Deployment.use_tls, hook), "TLS fail"),
+    "hook with TLS": Obstacle(both(Deployment.use_tls, hook), "it answers without TLS"),
     "other application": Obstacle(nothing, before_install=other_application(Deployment.change_secret), logged=SELECTOR),
     "other application with TLS": Obstacle(
         nothing, before_install=other_application(Deployment.use_tls), logged=SELECTOR
