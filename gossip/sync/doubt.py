@@ -31,6 +31,7 @@ class Doubt:
         self._others_until = others_until
         self._collected_until: UnixMicros = 0
         self._spares_ttls = False
+        self._has_ended = False
         self.removed_keys = 0
         """Number of keys that clients could see, and that `remove` has removed."""
 
@@ -78,5 +79,10 @@ class Doubt:
                 deleted.append((key, mine))
         self.remove(deleted)
 
+    def end(self) -> None:
+        """Ends the removals, also those of a concurrent sync, which could remove the seeds that the node adds next."""
+        self._has_ended = True
+
     def _remove_batch(self, items: Items) -> None:
-        self.removed_keys += self._store.expiry.discard_values(items)
+        if not self._has_ended:
+            self.removed_keys += self._store.expiry.discard_values(items)

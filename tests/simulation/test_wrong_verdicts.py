@@ -166,6 +166,23 @@ def test_write_between_the_comparison_and_the_removal_stays(monkeypatch):
     assert cluster.contents(0, 1) == [{b"deleted": b"again", b"missed": b"v"}] * 2
 
 
+def test_sync_that_outlasts_the_comparison_removes_no_value_that_was_added_again(monkeypatch):
+    cluster, remove, removals = pair([b"seed"]), Doubt.remove, []
+
+    def record_and_remove(doubt, items):
+        removals.append((doubt, items))
+        remove(doubt, items)
+
+    monkeypatch.setattr(Doubt, "remove", record_and_remove)
+    outdate_node_0(cluster, deleted=[b"seed"])
+    meet(cluster, (0, 1))
+    assert cluster.contents(0) == [{b"missed": b"v"}]
+    for doubt, items in removals:
+        cluster.stores[0].merge(items)  # as a successor adds its seeds
+        remove(doubt, items)  # as a concurrent sync does, which began during the comparison
+    assert cluster.contents(0) == [{b"seed": b"v", b"missed": b"v"}]
+
+
 def test_stale_node_evicts_nothing_for_the_values_that_it_is_about_to_remove():
     cluster = Cluster(2, StoreLimits(store_bytes=2**20))
     (stale, peer), bootstrap = cluster.stores, cluster.bootstraps[0]
