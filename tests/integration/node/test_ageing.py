@@ -17,14 +17,17 @@ from tests.support.ageing.workloads import Cache, Counters, FillAndEmpty, Sessio
 from tests.support.nodes import ROOT
 
 RULES = ROOT / "deploy" / "alerts.yaml"
-HOURS = 12
 WORKLOADS = {
     "application": lambda: [Sessions(4000), Counters(40), Transactions(2), ShortLived(20)],
     "cache": lambda: [Cache(1500)],
     "fill and empty": lambda: [FillAndEmpty(3000)],
 }
-LEAK_BYTES = 100_000
-"""The growth that counts as a leak in four hours. That is about 6 bytes for each write of a session."""
+CYCLE_HOURS = {"application": 4, "cache": 4, "fill and empty": 12}
+"""Hours after which a run repeats itself. Counters are folded every four hours, and `FillAndEmpty` repeats every six.
+Only equal phases are comparable, because hash tables and buffers stay as large as their latest use has made them."""
+COMPARED_HOURS = 4
+LEAK_BYTES_PER_HOUR = 25_000
+"""The growth that counts as a leak. That is about 6 bytes for each write of a session."""
 
 
 class History:
@@ -41,10 +44,10 @@ class History:
                 if name in self._used:
                     self._values[f'{name}{{job="shop",instance="{pod.name}",{labels}}}'][hour] = float(value)
 
-    def assert_no_alert_fires(self, folder: Path) -> None:
+    def assert_no_alert_fires(self, hours: int, folder: Path) -> None:
         series = [{"series": name, "values": minutes(name, values)} for name, values in self._values.items()]
-        expression = f'sum by (alertname) (count_over_time(ALERTS{{alertstate="firing"}}[{HOURS}h]))'
-        check = {"expr": expression, "eval_time": f"{HOURS}h", "exp_samples": []}
+        expression = f'sum by (alertname) (count_over_time(ALERTS{{alertstate="firing"}}[{hours}h]))'
+        check = {"expr": expression, "eval_time": f"{hours}h", "exp_samples": []}
         test = {"interval": "1m", "input_series": series, "promql_expr_test": [check]}
         (folder / "test.yaml").write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [test]}))
         done = subprocess.run([promtool(), "test", "rules", folder / "test.yaml"], capture_output=True, text=True)
@@ -66,20 +69,20 @@ def minutes(name: str, by_hour: dict[int, float]) -> str:
 @pytest.mark.parametrize("workload", WORKLOADS)
 @pytest.mark.parametrize("policy", POLICIES)
 def test_old_node_costs_what_a_new_one_costs(policy: str, workload: str, tmp_path: Path) -> None:
-    history, hours = History(), []
+    history, hours, cycle = History(), [], CYCLE_HOURS[workload]
     with AgeingCluster(tmp_path, WORKLOADS[workload](), policy) as cluster:
-        for number, hour in enumerate(cluster.age(HOURS, memory=Pod.heap_bytes)):
+        for number, hour in enumerate(cluster.age(2 * cycle + COMPARED_HOURS, memory=Pod.heap_bytes)):
             history.scrape(number, cluster.pods)
             hours.append(hour)
     print(*hours, sep="\n")
 
-    # Counters are folded every four hours. In the first four, the old node's caches are still filling up.
-    early, late = hours[4:8], hours[8:]
+    # In the first cycle, the old node's caches are still filling up.
+    early, late = hours[cycle : cycle + COMPARED_HOURS], hours[2 * cycle :]
     excess = [min(hour.old_memory - hour.new_memory for hour in some) for some in (early, late)]
-    assert excess[1] < excess[0] + LEAK_BYTES
+    assert excess[1] < excess[0] + LEAK_BYTES_PER_HOUR * cycle
     # Idle threads and connections vary by up to three. A leak of one per hour would show as five.
     assert min(hour.old_handles for hour in late) <= max(hour.old_handles for hour in hours[:4]) + 3
     assert min(hour.entries_per_increment for hour in late) <= 1.25 * min(hour.entries_per_increment for hour in early)
     most = [max(some, key=lambda hour: hour.keys) for some in (early, late)]
     assert most[1].map_bytes / most[1].keys <= 1.25 * most[0].map_bytes / most[0].keys
-    history.assert_no_alert_fires(tmp_path)
+    history.assert_no_alert_fires(len(hours), tmp_path)
