@@ -85,6 +85,16 @@ def test_sync_with_refused_entries_joins_a_pod_to_the_side_of_a_wrong_clock():
     assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
 
 
+def test_renewal_survives_at_a_peer_that_has_renewed_the_value_for_longer():
+    assert not Life(31176).run()
+
+
+def test_crash_after_two_handovers_is_a_crash_of_the_last_holder():
+    life = Life(31805)
+    assert not life.run()
+    assert Excuse.CRASH_OF_LAST_HOLDER in life.excuses
+
+
 def test_earlier_wrong_clock_does_not_excuse_a_returning_key(monkeypatch):
     FAULTS["no_staleness"](monkeypatch.setattr)
     life = Life(539)

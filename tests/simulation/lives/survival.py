@@ -31,6 +31,13 @@ class _Write:
     def is_in(self, entry):
         return entry is not None and entry.value == self.value and (entry.expires_at or math.inf) >= self.expiry
 
+    def last_successor(self, sidecar):
+        """Returns the last former holder in the chain of handovers from `sidecar`, which may outlive them all."""
+        chain = [sidecar]
+        while not chain[-1].has_crashed and chain[-1].successor in self.former_holders - {*chain}:
+            chain.append(chain[-1].successor)
+        return chain[-1]
+
 
 class Survival:
     """Follows the copies of each acked write, and raises `Violation`."""
@@ -64,7 +71,9 @@ class Survival:
         if entry.expires_at and sidecar.pod.machine.clock_lead < 0:
             self._shortened.add(key)
         if has_right_clock or not entry.expires_at:  # or its TTL means nothing
-            self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
+            write = self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
+            # A peer that has renewed the value for longer holds this renewal already, and will see no change.
+            write.holders.update(each for each in self._sidecars if write.is_in(each.store.get_stored(key)))
 
     def on_delete(self, key):
         self._writes.pop(key, None)
@@ -117,7 +126,7 @@ class Survival:
 
     def _excuse_for_exit(self, sidecar, key, write):
         now, settings = self._timeline.now, sidecar.settings
-        if sidecar.has_crashed or (sidecar.successor in write.former_holders and sidecar.successor.has_crashed):
+        if write.last_successor(sidecar).has_crashed:
             return Excuse.CRASH_OF_LAST_HOLDER
         if sidecar.successor in write.former_holders and sidecar.successor in self._expired_early[key]:
             return Excuse.EXPIRY_BY_OWN_CLOCK
