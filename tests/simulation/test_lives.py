@@ -85,6 +85,12 @@ def test_sync_with_refused_entries_joins_a_pod_to_the_side_of_a_wrong_clock():
     assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
 
 
+def test_repair_by_a_shared_wrong_clock_excuses_a_shortened_ttl():
+    life = Life(32782)  # the clock is ahead twice, and has no witness in between
+    assert not life.run()
+    assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
+
+
 def test_renewal_survives_at_a_peer_that_has_renewed_the_value_for_longer():
     assert not Life(31176).run()
 

@@ -106,6 +106,9 @@ class Survival:
             return Excuse.TTL_BY_CLOCK_BEHIND
         if entry and entry.stamp != old.stamp and min(sidecar.shared_leads, default=0) < 0:
             return Excuse.GROUP_WITH_WRONG_CLOCK
+        is_restamped = entry and entry.value == old.value and entry.stamp < old.stamp
+        if is_restamped and write.has_wrong_time and sidecar.shared_leads:
+            return Excuse.GROUP_WITH_WRONG_CLOCK  # an earlier repair has moved the timestamp to the shared wrong time
         if entry:
             is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
             return Excuse.WRITE_BY_WRONG_CLOCK if is_replaced and key in self._wrongly_timed else None
