@@ -71,9 +71,7 @@ class Survival:
         if entry.expires_at and sidecar.pod.machine.clock_lead < 0:
             self._shortened.add(key)
         if has_right_clock or not entry.expires_at:  # or its TTL means nothing
-            write = self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
-            # A peer that has renewed the value for longer holds this renewal already, and will see no change.
-            write.holders.update(each for each in self._sidecars if write.is_in(each.store.get_stored(key)))
+            self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
 
     def on_delete(self, key):
         self._writes.pop(key, None)
@@ -125,7 +123,11 @@ class Survival:
         for key, write in self._live_writes():
             write.removals.pop(sidecar, None)
             if sidecar in write.holders:
-                self._lose_copy(sidecar, key, write, self._excuse_for_exit(sidecar, key, write))
+                excuse = self._excuse_for_exit(sidecar, key, write)
+                if write.holders == {sidecar} and not excuse:
+                    # A peer that had renewed the value for longer holds this renewal, but has seen no change.
+                    write.holders.update(each for each in self._sidecars if write.is_in(each.store.get_stored(key)))
+                self._lose_copy(sidecar, key, write, excuse)
 
     def _excuse_for_exit(self, sidecar, key, write):
         now, settings = self._timeline.now, sidecar.settings
