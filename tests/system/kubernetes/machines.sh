@@ -109,7 +109,8 @@ _control_plane() { # process 1 of the cluster
     LOGS=$FOLDER/log
     mount -t tmpfs tmpfs /run
     ip link set lo up
-    ip link add lan type bridge
+    # Otherwise, the bridge borrows a machine's MAC address, and that machine's power cut cuts the API server off, too.
+    ip link add lan address 02:00:0a:c8:00:01 type bridge
     ip address add "$API/24" dev lan
     ip link set lan up
     echo 1 >/proc/sys/net/ipv4/ip_forward
