@@ -22,6 +22,7 @@ class _Write:
 
     value: bytes
     expiry: float
+    stamp: int
     has_wrong_time: bool
     holders: set
     former_holders: set = field(default_factory=set)
@@ -71,7 +72,7 @@ class Survival:
         if entry.expires_at and sidecar.pod.machine.clock_lead < 0:
             self._shortened.add(key)
         if has_right_clock or not entry.expires_at:  # or its TTL means nothing
-            self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, is_ahead, {sidecar})
+            self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, entry.stamp, is_ahead, {sidecar})
 
     def on_delete(self, key):
         self._writes.pop(key, None)
@@ -104,8 +105,8 @@ class Survival:
             return Excuse.TTL_BY_CLOCK_BEHIND
         if entry and entry.stamp != old.stamp and min(sidecar.shared_leads, default=0) < 0:
             return Excuse.GROUP_WITH_WRONG_CLOCK
-        is_restamped = entry and entry.value == old.value and entry.stamp < old.stamp
-        if is_restamped and write.has_wrong_time and sidecar.shared_leads:
+        is_restamped_again = entry and entry.value == old.value and entry.stamp < old.stamp < write.stamp
+        if is_restamped_again and write.has_wrong_time and sidecar.shared_leads:
             return Excuse.GROUP_WITH_WRONG_CLOCK  # an earlier repair has moved the timestamp to the shared wrong time
         if entry:
             is_replaced = entry.value is not None and (entry.value, entry.origin) != (old.value, old.origin)
