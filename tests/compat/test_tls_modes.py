@@ -1,13 +1,11 @@
 """PEER_TLS_MODE takes three running nodes with a peer secret to TLS and back, pod by pod, also from and to 0.13."""
 
-from functools import partial
 from itertools import count
 
 import pytest
 import requests
 
 from tests.support.authority import Authority
-from tests.support.cluster import are_in_sync
 from tests.support.deployment import Deployment
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
@@ -33,7 +31,9 @@ def configuration(tmp_path, tmp_path_factory):
 
 
 def put_everywhere(node, key):
-    return requests.put(f"{node.url}/map?k={key}&wait=all&timeout=10", data=b"1", timeout=20).status_code
+    """Returns the status and the number of acks."""
+    answer = requests.put(f"{node.url}/map?k={key}&wait=all&timeout=10", data=b"1", timeout=20)
+    return answer.status_code, answer.headers["Gossip-Confirmed"]
 
 
 def has_all(node, keys):
@@ -59,11 +59,9 @@ def test_each_write_is_acked_and_at_all_nodes_at_once_in_each_step(configuration
                 old = deployment.nodes[number]
                 with deployment.replaced(number):
                     nodes = [old, *deployment.nodes]
-                    # A node can't introduce itself from a loopback address, so its peers must find it in DNS.
-                    wait_until(partial(are_in_sync, nodes), what="four nodes that know each other")
                     for writer in nodes:
                         keys.append(f"key-{next(numbers)}")
-                        assert put_everywhere(writer, keys[-1]) == 201
+                        assert put_everywhere(writer, keys[-1]) == (201, "3")
                         assert [has_all(node, keys) for node in nodes] == [True] * 4
                 assert 'msg="handed over"' in old.log
                 assert "TLS failed" not in old.log

@@ -1,7 +1,7 @@
 """Clusters of real nodes on loopback, and clients that write to them in the background."""
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -60,6 +60,20 @@ def are_in_sync(nodes: Sequence[RunningNode]) -> bool:
     """Returns whether each node reports that all other nodes have the same data as itself."""
     counts = [requests.get(f"{node.url}/peers", timeout=5).json()["agreeing"] for node in nodes]
     return counts == [len(nodes) - 1] * len(nodes)
+
+
+def know_each_other(nodes_by_address: Mapping[str, RunningNode]) -> bool:
+    """Returns whether each node has the peer addresses of all others in its membership, so that writes wait for them.
+
+    A pod introduces itself before it turns ready. A node at a loopback address can't, so its peers must find it in DNS.
+    `are_in_sync` doesn't show that they have, because it also counts a node that only calls them.
+    """
+    for address, node in nodes_by_address.items():
+        report = requests.get(f"{node.url}/peers", timeout=5).json()
+        known = {address, *report["notHeard"], *(peer["address"] for peer in report["peers"])}
+        if not known.issuperset(nodes_by_address):
+            return False
+    return True
 
 
 def have_equal_stores(nodes: Sequence[RunningNode], entries: int) -> Callable[[], bool]:

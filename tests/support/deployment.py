@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.support.cluster import are_in_sync
+from tests.support.cluster import are_in_sync, know_each_other
 from tests.support.dns_server import Dnsmasq
 from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
@@ -112,6 +112,9 @@ class Deployment(ExitStack):
         self._publish(old_host, *self._hosts)
         self.nodes[number] = self._start(number)
         wait_until(lambda: self._is_ready(number), 90, "the new node")
+        hosts, nodes = [old_host, *self._hosts], [old, *self.nodes]
+        by_address = {f"{host}:{self._peer_port}": node for host, node in zip(hosts, nodes, strict=True)}
+        wait_until(lambda: know_each_other(by_address), 90, "nodes that know each other")
         yield self.nodes[number]
         old.process.terminate()
         old.process.wait(60)

@@ -14,7 +14,7 @@ import pytest
 import requests
 
 from tests.integration.page.browser import Browser
-from tests.support.cluster import are_in_sync
+from tests.support.cluster import are_in_sync, know_each_other
 from tests.support.commands import DoctorReport, doctor_process, run
 from tests.support.dns_server import Dnsmasq
 from tests.support.freezing import freeze
@@ -64,6 +64,7 @@ class Pods:
             self.running |= zip(numbers, pool.map(launch, numbers), strict=True)
         nodes = [*self.running.values()]
         wait_until(lambda: not any(node.stats()["notReadyBecause"] for node in nodes) and are_in_sync(nodes), 60)
+        wait_until(lambda: know_each_other({self.address(number): node for number, node in self.running.items()}))
         # A node learns a peer's name from a sync that the peer begins.
         wait_until(lambda: all(peer["name"] for node in nodes for peer in peers_of(node)["peers"]))
 
