@@ -27,6 +27,7 @@ RELEASES = {
     "0.11.0": "bc602b453005a0322306682ac0652647a53e951c",
     "0.12.0": "c2dd937b9aa51265a34da0357ea63d2021777447",
     "0.13.0": "4a35babd589e3a7495e6148ba8786fd4f428b3e8",
+    "0.14.0": "033089d454d4c20504e486f84eac9df54b60393b",
 }
 """The git commit of each earlier release, by version. Two different builds of 0.3.0 are in use, so both are listed."""
 

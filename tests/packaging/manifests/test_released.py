@@ -1,4 +1,4 @@
-"""What people wrote for the last release renders the same objects with today's library chart and components."""
+"""What people wrote for the last two releases renders the same objects with today's library chart and components."""
 
 import shutil
 
@@ -9,10 +9,10 @@ from tests.packaging.manifests.manifest import KUSTOMIZE, helm, render_documents
 from tests.support.releases import write_release
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
+@pytest.fixture(scope="module", params=["0.13.0", "0.14.0"])
+def released(tmp_path_factory, request):
     folder = tmp_path_factory.mktemp("released")
-    write_release("0.13.0", folder, "deploy", "examples/helm")
+    write_release(request.param, folder, "deploy", "examples/helm")
     return folder
 
 
