@@ -5,7 +5,6 @@ from gossip.config.settings import load_settings
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
 from gossip.frontends.http.flags import MAX_FLAGS_BYTES
 from gossip.frontends.http.formats.encoding import MAX_JSON_BYTES
-from gossip.frontends.http.formats.json_input import MAX_ITEMS
 from gossip.frontends.http.map import MAX_JSON_VALUES
 from gossip.frontends.memcached import arguments as memcached
 from gossip.frontends.redis import subscriber, transaction, watch
@@ -14,6 +13,7 @@ from gossip.frontends.redis.commands.keys import MAX_LISTED
 from gossip.frontends.redis.commands.sets import MAX_UNION_MEMBERS
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES, MAX_ARGS
 from gossip.frontends.redis.scripts import limits as scripts
+from gossip.input.json_input import MAX_ITEMS
 from gossip.net.limits import Limits
 from gossip.parsing.units import format_size
 from gossip.pubsub import broker

@@ -34,12 +34,12 @@ def parse_seed_file(
     `warn` gets each problem that doesn't prevent the import.
     """
     from gossip.frontends.http.seeds.parser import max_seed_file_bytes, parse_seeds
-    from gossip.net.http.response import HttpError
+    from gossip.input.errors import InvalidInput
 
     limit = max_seed_file_bytes(max_store_bytes)
     try:
         items, problems = parse_seeds(_join(file, limit), limit, max_value_bytes)
-    except HttpError as error:
+    except InvalidInput as error:
         raise _unusable(file, str(error)) from None
     for problem in problems:
         warn(problem)

@@ -14,7 +14,6 @@ from gossip.frontends.connection.port import Port
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.negotiation import with_json_errors
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.router import Router
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, PORT_OF_PATH, bind_client_route
@@ -34,6 +33,7 @@ from gossip.net.listen import open_servers
 from gossip.net.listener import Listener
 from gossip.net.thread_pool import ThreadPool
 from gossip.observability import near_limit
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.security.credentials import Credentials
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer

@@ -24,6 +24,7 @@ LAYERS = [
     ["sync"],
     ["atomic"],
     ["keyspace"],
+    ["input"],
     ["frontends", "frontends.limits", "frontends.services"],
     ["frontends.connection"],
     ["frontends.http", "frontends.memcached", "frontends.redis"],

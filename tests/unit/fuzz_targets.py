@@ -7,9 +7,11 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from gossip.frontends.http.access import AccessControl
-from gossip.frontends.http.formats.json_input import parse_items
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
 from gossip.frontends.http.router import failing_endpoint
+from gossip.frontends.http.writes import input_error
+from gossip.input.errors import InvalidInput
+from gossip.input.json_input import parse_items
 from gossip.net.errors import ClientGone
 from gossip.net.http.parser import parse_head
 from gossip.net.http.reader import Reader
@@ -75,9 +77,11 @@ def _results(data: bytes, segment_size: int) -> list[object]:
 
 
 def _try(function: Callable[[T], object], argument: T) -> object:
-    """Return the result, or the status of an HttpError."""
+    """Return the result, or the status of the refusal."""
     try:
         return function(argument)
+    except InvalidInput as error:
+        return input_error(error).response.status
     except HttpError as error:
         return int(encode_head(error.response, 0).split(b" ")[1])
 

@@ -27,10 +27,10 @@ from gossip.config.setting_warnings import find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.container.memory_limit import MemoryLimit
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds.parser import read_seeds
 from gossip.frontends.limits import files_needed, max_client_connections
 from gossip.net.limits import raise_open_files_limit
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.parsing.address import Address
 from gossip.sync.push.links import MAX_LINKS
 from gossip.sync.push.wait_setting import ALL, WaitSetting

@@ -10,17 +10,17 @@ import threading
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from gossip.frontends.http.flag_types import BOOLEANS
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
-from gossip.frontends.http.formats.json_input import MAX_JSON_ELEMENTS, parse_json, parse_lock_for
-from gossip.frontends.http.formats.text import to_utf8
 from gossip.frontends.http.formats.url import parse_path_key
 from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
+from gossip.input.flag_types import BOOLEANS
+from gossip.input.json_input import MAX_JSON_ELEMENTS, parse_json, parse_lock_for
+from gossip.input.text import to_utf8
 from gossip.keyspace.effect import READ
 from gossip.net.blocking import about_to_block
 from gossip.net.http.request import BodyLimit, Request

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_entries
 from gossip.frontends.http.formats.url import all_values, parse_query
-from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.parameters import AFTER, DEFAULT_LIMIT, DELETE_LIMIT, LIMIT, ONE_PREFIX, PREFIX, VALUES
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
@@ -18,7 +17,7 @@ from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.net.blocking import about_to_block
 from gossip.net.http.request import Request
-from gossip.net.http.response import HttpError, Response
+from gossip.net.http.response import HttpError, Response, with_warnings
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.table import LOCK_BATCH_SIZE
 

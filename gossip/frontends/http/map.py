@@ -4,8 +4,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from gossip.frontends.http.flag_types import explain_boolean, explain_emptied
-from gossip.frontends.http.formats.collections_json import max_collection_bytes, refuse_marker, shown_value
+from gossip.frontends.http.formats.collections_json import max_collection_bytes, shown_value
 from gossip.frontends.http.formats.conditions import has_condition, is_not_modified, write_condition
 from gossip.frontends.http.formats.encoding import (
     MAX_JSON_BYTES,
@@ -15,21 +14,22 @@ from gossip.frontends.http.formats.encoding import (
     etag,
     json_response,
     max_json_bytes,
-    validate_content_type,
     value_response,
 )
-from gossip.frontends.http.formats.json_input import MAX_ITEMS, parse_items, parse_lock_for
 from gossip.frontends.http.formats.negotiation import asks_for_json, wants_json
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
-from gossip.frontends.http.ignored_input import with_warnings
 from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
-from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, parse_attributes
+from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, input_error, parse_attributes
+from gossip.input.errors import InvalidInput
+from gossip.input.flag_types import explain_boolean, explain_emptied
+from gossip.input.json_input import MAX_ITEMS, parse_items, parse_lock_for
+from gossip.input.validation import check_content_type, refuse_marker
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
 from gossip.keyspace.keyspace import MAX_SHORT_READS, Keyspace
 from gossip.net.http.request import Request
-from gossip.net.http.response import OCTET_STREAM, HttpError, Response
+from gossip.net.http.response import OCTET_STREAM, HttpError, Response, with_warnings
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
@@ -203,8 +203,11 @@ def _store_items(
     store = services.store
     expiry = expiry_after(store, TTL.read(parameters)) if TTL.name in parameters else 0
     body = request.body
-    with parse_lock_for(body):
-        items, problems = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
+    try:
+        with parse_lock_for(body):
+            items, problems = parse_items(body, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), expiry)
+    except InvalidInput as error:
+        raise input_error(error) from None
     del body
     if len(items) != MAX_ITEMS:  # a full batch comes from a client that splits its keys, and so doesn't grow
         near_limit.note(Limit.COMMAND_SIZE, len(items), MAX_ITEMS)
@@ -247,8 +250,12 @@ def read_value(services: ApiServices, request: Request) -> Response:
 
 def write_value(services: ApiServices, request: Request) -> Response:
     """Stores the body, with its content type, under the key in the path: 201 for a new key, 204 for an overwrite."""
-    content_type = validate_content_type(request.head.headers.get(b"content-type", b""))
-    refuse_marker(content_type)
+    content_type = request.head.headers.get(b"content-type", b"")
+    try:
+        check_content_type(content_type)
+        refuse_marker(content_type)
+    except InvalidInput as error:
+        raise input_error(error) from None
     key = _path_key(request)
     emptied = "" if request.has_body else explain_emptied(key, services.store.get(key))
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)

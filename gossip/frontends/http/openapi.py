@@ -18,9 +18,9 @@ from gossip import __version__
 from gossip.config.settings import FALLBACK_CLIENT_PORT
 from gossip.frontends.http.flags import EVENTS_PATH, FLAGS_PATH
 from gossip.frontends.http.formats.encoding import JSON
-from gossip.frontends.http.formats.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.frontends.http.parameters import COUNT, FORMAT, KEY, SECONDS_TO_LIVE, STRING, Parameter, Spec, array
 from gossip.frontends.http.reports.status import HTML
+from gossip.input.json_input import MAX_EXPIRY, MIN_EXPIRY
 from gossip.net.http.response import OCTET_STREAM, TEXT
 from gossip.parsing.spelling import enumeration
 from gossip.store.entries.value_types import COLLECTION_TYPES

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from gossip.frontends.http.formats.url import decode
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
 from gossip.net.http.parser import RequestHead
+from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.parsing.spelling import fold, most_similar
 
 _OTHER_NAMES = {

@@ -6,14 +6,14 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
-from gossip.frontends.http.ignored_input import IgnoredInput, with_warnings
 from gossip.frontends.http.parameters import Parameter
 from gossip.frontends.http.query_review import QueryReviewer, Review
 from gossip.net.http import reasons
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.request import NO_BODY, BodyLimit, Endpoint, Request
 from gossip.net.http.request_cache import ShapeRules
-from gossip.net.http.response import Headers, HttpError, Response
+from gossip.net.http.response import Headers, HttpError, Response, with_warnings
+from gossip.observability.ignored_input import IgnoredInput
 
 _SPELLINGS_IGNORED = "parameters in other spellings are ignored, because they don't fit the rest; use lower case"
 _NO_ETAG = "this request has no ETag that If-Match could match; leave it out, or use /map/<key>"

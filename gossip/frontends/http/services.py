@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 
 from gossip.frontends.http.formats.events import EventEncoder
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.services import Services
 from gossip.net.http.streaming import Streamer
+from gossip.observability.ignored_input import IgnoredInput
 
 
 @dataclass(kw_only=True)

@@ -20,12 +20,14 @@ from typing import Any, NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS_BYTES, fit_one_reservation
 from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_value
-from gossip.frontends.http.formats.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock_for
-from gossip.frontends.http.formats.url import parse_query, validate_key
+from gossip.frontends.http.formats.url import parse_query
 from gossip.frontends.http.keys import entries_with_prefix, explain_no_match
 from gossip.frontends.http.parameters import FIRST_LINE, PREFIX, SKIP_EXISTING, WAIT
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.writes import Finish, Write, expiry_after
+from gossip.frontends.http.writes import Finish, Write, expiry_after, input_error
+from gossip.input.errors import InvalidInput
+from gossip.input.json_input import MAX_ITEMS, check_structure, parse_item, parse_json, parse_lock_for
+from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
@@ -207,15 +209,18 @@ def _parse_record(store: Store, policy_of: PolicyOf, line: bytes) -> _Record:
         fields = _FIELDS.respell(content) if isinstance(content, dict) else {}
     except AmbiguousField as error:
         raise HttpError(422, str(error)) from None
-    except (HttpError, ValueError):
+    except (InvalidInput, ValueError):
         raise HttpError(422, "this is not a complete record in JSON; repair the line, or export again") from None
     if not isinstance(fields.get("key"), str):
         raise HttpError(422, 'a record is needed, such as {"key": "colour", "value": "blue"}')
     _check_fields(fields)
-    key = validate_key(fields["key"].encode(errors="surrogatepass"))
-    item = parse_item(
-        fields["key"], fields, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), default_expiry=0
-    )
+    try:
+        key = to_key(fields["key"])
+        item = parse_item(
+            fields["key"], fields, store.limits.value_bytes, lambda ttl: expiry_after(store, ttl), default_expiry=0
+        )
+    except InvalidInput as error:
+        raise input_error(error) from None
     attributes = make_attributes(
         item.expires_at,
         evictable=fields.get("evictable", False) or "flags" in fields,

@@ -15,6 +15,7 @@ from gossip.frontends.http.formats.conditions import condition_failed
 from gossip.frontends.http.formats.url import key_error
 from gossip.frontends.http.parameters import ACK_TIMEOUT, TTL, WAIT
 from gossip.frontends.http.services import ApiServices
+from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.keyspace.attributes import Attributes, make_attributes
 from gossip.keyspace.effect import CONDITIONAL, PLAIN, Effect, Traits
 from gossip.keyspace.executor import Client, NotBootstrapped
@@ -106,6 +107,11 @@ def report_refusal(services: ApiServices, error: WriteRefused) -> HttpError:
     if isinstance(error, StoreFull):
         services.metrics.refused_writes.add("http")
     return row_for(error, REFUSALS)(services.store, error)
+
+
+def input_error(error: InvalidInput) -> HttpError:
+    """Returns the HTTP error for a body or a content type that can't be used."""
+    return HttpError(413 if isinstance(error, InputTooLarge) else 422, str(error))
 
 
 def parse_attributes(store: Store, parameters: Mapping[str, str], content_type: bytes = b"") -> Attributes:

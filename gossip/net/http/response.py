@@ -35,6 +35,11 @@ def text_response(status: int, line: str, headers: Headers = ()) -> Response:
     return Response(status, (line.encode() + b"\n",), TEXT, headers)
 
 
+def with_warnings(problems: Sequence[str], response: Response) -> Response:
+    """Returns the response with a `Warning` header for each problem. The problems must be safe in a header."""
+    return response._replace(headers=(*response.headers, *(("Warning", f'299 - "{text}"') for text in problems)))
+
+
 class HttpError(Exception):
     """Raised to answer a request with an error status and a one-line message that says how to fix the request."""
 

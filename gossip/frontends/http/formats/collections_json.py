@@ -5,10 +5,9 @@
 
 from collections.abc import Iterable
 
-from gossip.net.http.response import HttpError
 from gossip.store.entries.collection import SPAN_BYTES
 from gossip.store.entries.entry import Entry
-from gossip.store.entries.value_types import MAX_JSON_GROWTH, STRING, TYPES_BY_CONTENT_TYPE, ValueType
+from gossip.store.entries.value_types import MAX_JSON_GROWTH, STRING, ValueType
 
 _MAX_KEPT_BYTES = 4 * 2**20
 """The most bytes of `_latest`."""
@@ -16,13 +15,6 @@ _MAX_KEPT_BYTES = 4 * 2**20
 _latest: tuple[bytes | None, ValueType, bytes | None] = (None, STRING, None)
 """The large collection that was last converted, its type and its JSON. A crowd of its readers shares one conversion,
 so that none of them waits until its request times out."""
-
-
-def refuse_marker(content_type: bytes) -> None:
-    """Raises HttpError 422 if a client's content type would mark its value as a collection."""
-    if value_type := TYPES_BY_CONTENT_TYPE.get(content_type):
-        remedy = f"write {value_type.plural} on the Redis port"
-        raise HttpError(422, f"the content type {content_type.decode()} is reserved; {remedy}")
 
 
 def collection_json(entry: Entry) -> bytes | None:

@@ -5,13 +5,13 @@ import codecs
 import io
 import json
 import math
-import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.collections_json import collection_json
+from gossip.input.validation import CONTENT_TYPE
 from gossip.net.http.response import OCTET_STREAM, Headers, HttpError, Response, http_date
-from gossip.store.entries.entry import MAX_TYPE_BYTES, Entry, entry_size, write_of
+from gossip.store.entries.entry import Entry, entry_size, write_of
 from gossip.store.entries.value_types import MAX_JSON_GROWTH, STRING
 
 JSON = "application/json"
@@ -42,9 +42,6 @@ _KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
 
 _PIECE_BYTES = 3 * 16 * 1024
 """A longer value is converted to JSON in pieces of this many bytes. Base64 needs a multiple of 3."""
-
-_CONTENT_TYPE = re.compile(rb"[\x21-\x7e][\x20-\x7e]*")
-"""Matches content types of printable ASCII, which are safe in a response header even if they came from a peer."""
 
 
 def json_response(content: object) -> Response:
@@ -183,14 +180,4 @@ def value_response(entry: Entry) -> Response:
 def _content_type(entry: Entry) -> str:
     """Returns the content type that a value was written with; `application/octet-stream` if it has no valid one."""
     content_type = entry.content_type
-    return content_type.decode("latin-1") if content_type and _CONTENT_TYPE.fullmatch(content_type) else OCTET_STREAM
-
-
-def validate_content_type(content_type: bytes) -> bytes:
-    """Returns a client's content type unchanged. Raises HttpError 422 if it is too long or not printable ASCII."""
-    if content_type and not (_CONTENT_TYPE.fullmatch(content_type) and len(content_type) <= MAX_TYPE_BYTES):
-        raise HttpError(
-            422,
-            f"a content type must be printable ASCII, with up to {MAX_TYPE_BYTES} characters, for example text/html",
-        )
-    return content_type
+    return content_type.decode("latin-1") if content_type and CONTENT_TYPE.fullmatch(content_type) else OCTET_STREAM

@@ -4,21 +4,14 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
+from gossip.input.validation import KEY_PROBLEMS
+from gossip.keyspace.keys import InvalidKey, check_key
 from gossip.net.http.response import HttpError
-from gossip.store.entries.entry import MAX_KEY_BYTES
 
 _PERCENT = ord("%")
 """The percent sign as an integer, for which `in` searches bytes several times as fast as for `b"%"`."""
 
 _BAD_PERCENT = re.compile(rb"%(?![0-9A-Fa-f]{2})")
-
-_KEY_PROBLEMS = {
-    KeyProblem.EMPTY: "a key is empty; name it with k=<key>",
-    KeyProblem.TOO_LONG: f"a key is too long (limit {MAX_KEY_BYTES} bytes)",
-    KeyProblem.INTERNAL: "a key must not begin with U+0000, because nodes use such keys themselves",
-    KeyProblem.NOT_UTF8: "a key is not valid UTF-8; encode it as UTF-8, then percent-encode the bytes",
-}
 
 
 class Query(NamedTuple):
@@ -49,21 +42,16 @@ def parse_path_key(text: bytes) -> bytes:
         if _BAD_PERCENT.search(text):
             raise HttpError(422, "a key has a % without two hexadecimal digits after it; write % itself as %25")
         text = unquote_to_bytes(text)
-    return validate_key(text)
-
-
-def validate_key(key: bytes) -> bytes:
-    """Returns a key unchanged if clients may use it. Raises HttpError 422 with the reason otherwise."""
     try:
-        check_key(key)
+        check_key(text)
     except InvalidKey as error:
         raise key_error(error) from None
-    return key
+    return text
 
 
 def key_error(error: InvalidKey) -> HttpError:
     """Returns the HTTP error for an invalid key."""
-    return HttpError(422, _KEY_PROBLEMS[error.problem])
+    return HttpError(422, KEY_PROBLEMS[error.problem])
 
 
 def all_values(query: bytes, name: str) -> tuple[str, ...]:

@@ -6,17 +6,17 @@ from dataclasses import dataclass
 from gossip.config.setting_warnings import NodeWarning, find_setting_warnings
 from gossip.config.shared_settings import shared_values
 from gossip.context import Context
-from gossip.frontends.http.flag_types import MistypedFlags
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
 from gossip.frontends.http.seeds.drift import SeedDrift
 from gossip.frontends.http.seeds.follower import SeedFollower
 from gossip.frontends.http.seeds.key_names import KeyNames
 from gossip.frontends.http.seeds.managed import ManagedKeys
+from gossip.input.flag_types import MistypedFlags
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer

@@ -10,8 +10,8 @@ a mistake only if none of its keys has the prefix, and one of these is true:
 from collections.abc import Callable, Collection, Mapping
 from typing import Protocol
 
-from gossip.frontends.http.flag_types import is_boolean
-from gossip.frontends.http.ignored_input import shown
+from gossip.input.flag_types import is_boolean
+from gossip.observability.ignored_input import shown
 from gossip.store.keys.flags import FLAG_PREFIX
 
 

@@ -7,11 +7,11 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from gossip.config.settings import Settings
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds.key_names import KeyNames, format_time, name_keys
 from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
 from gossip.frontends.http.seeds.mounted import Content, MountedFile
 from gossip.frontends.http.seeds.receipts import ManagedPrefix, Receipt
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 

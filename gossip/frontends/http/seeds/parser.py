@@ -13,19 +13,19 @@ from typing import Any
 
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
-from gossip.frontends.http.flag_types import explain_boolean, explain_quoted_number
-from gossip.frontends.http.formats.json_input import (
+from gossip.frontends.http.seeds.lost_prefix import explain_missing_flags
+from gossip.input.errors import InputTooLarge, InvalidInput
+from gossip.input.flag_types import explain_boolean, explain_quoted_number
+from gossip.input.json_input import (
     InvalidExpiry,
     check_form,
     lacks_value,
     load_document,
     parse_entries,
 )
-from gossip.frontends.http.formats.text import to_utf8
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, IgnoredInput, shown
-from gossip.frontends.http.seeds.lost_prefix import explain_missing_flags
+from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
-from gossip.net.http.response import HttpError
+from gossip.observability.ignored_input import MAX_WARNINGS, IgnoredInput, shown
 
 _SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
 """The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
@@ -88,7 +88,7 @@ def load_seed_file(settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
     limit = max_seed_file_bytes(settings.max_store_bytes)
     try:
         return parse_seeds(_read_text(settings.seed_file, limit), limit, settings.max_value_bytes)
-    except (HttpError, OSError, UnicodeDecodeError) as error:
+    except (InvalidInput, OSError, UnicodeDecodeError) as error:
         reason = getattr(error, "strerror", None) or error
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
 
@@ -99,7 +99,7 @@ def max_seed_file_bytes(max_store_bytes: int) -> int:
 
 
 def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:
-    """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises HttpError."""
+    """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises InvalidInput."""
     values = _parse_object(text, max_keys)
     del text  # a large file must not stay in memory beside its items
     are_strings = [*map(_says_string, values.values())]
@@ -110,9 +110,9 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
     except _HasTtl:
         # `parse_entries` has respelled the fields.
         key = next(key for key, entry in values.items() if entry.get("ttl") is not None)
-        raise HttpError(422, f"values to start with cannot have a ttl; remove it from {key[:100]!r}") from None
+        raise InvalidInput(f"values to start with cannot have a ttl; remove it from {key[:100]!r}") from None
     except InvalidExpiry as error:
-        raise HttpError(422, error.problem) from None
+        raise InvalidInput(error.problem) from None
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
     mistyped = (
@@ -133,33 +133,33 @@ def _says_string(value: object) -> bool:
 
 def _read_text(path: str, limit: int) -> bytes:
     if os.path.isdir(path):
-        raise HttpError(422, f"it is a folder; name one file in it, with {_FORM}")
+        raise InvalidInput(f"it is a folder; name one file in it, with {_FORM}")
     with open(path, "rb") as file:
         size = os.fstat(file.fileno()).st_size
         if size > limit:
-            raise HttpError(413, f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
+            raise InputTooLarge(f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
         return to_utf8(file.read(limit))
 
 
 def _parse_object(text: bytes, max_keys: int) -> _Object:
     try:
         values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
-    except HttpError as error:
+    except InvalidInput as error:
         line = _FIRST_LINE.search(text)
         formats = (f"it looks like {name}" for pattern, name in _OTHER_FORMATS if line and pattern.match(line[1]))
         reason = next(formats, error)
-        raise HttpError(422, f"{reason}; write {_FORM}") from None
+        raise InvalidInput(f"{reason}; write {_FORM}") from None
     if not isinstance(values, _Object):
-        raise HttpError(422, f"it is no JSON object; write {_FORM}")
+        raise InvalidInput(f"it is no JSON object; write {_FORM}")
     check_form(values)
     return values
 
 
 def _as_entry(key: str, value: object) -> dict[str, Any]:
-    """Returns a key's value in the file as an entry of a bulk write. Raises HttpError."""
+    """Returns a key's value in the file as an entry of a bulk write. Raises InvalidInput."""
     if isinstance(value, dict):
         if lacks_value(key, value):
-            raise HttpError(422, f'{key[:100]!r} is an object without "value"; write {_FORM}, and {_OBJECT_FORM}')
+            raise InvalidInput(f'{key[:100]!r} is an object without "value"; write {_FORM}, and {_OBJECT_FORM}')
         return value
     if isinstance(value, str):
         return {"value": value}
@@ -167,7 +167,7 @@ def _as_entry(key: str, value: object) -> dict[str, Any]:
         return {"value": _to_json(value)}
     except ValueError:
         problem = f"the value of {key[:100]!r} has a number that is not finite"
-        raise HttpError(422, f"{problem}; put the number in quotes") from None
+        raise InvalidInput(f"{problem}; put the number in quotes") from None
 
 
 def _to_json(value: object) -> str:

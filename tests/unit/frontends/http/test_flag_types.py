@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from gossip.frontends.http.flag_types import MistypedFlags
-from gossip.frontends.http.ignored_input import IgnoredInput
+from gossip.input.flag_types import MistypedFlags
+from gossip.observability.ignored_input import IgnoredInput
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api, seeds_in
 

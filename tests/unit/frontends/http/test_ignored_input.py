@@ -7,10 +7,10 @@ from urllib.parse import quote
 import pytest
 
 from gossip.config.settings import SettingError
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.net.http.request_cache import RequestCache
 from gossip.net.http.response import HttpError, StreamResponse
+from gossip.observability.ignored_input import IgnoredInput
 from tests.support.fakes import FakeMonotonicClock, request_of, request_with
 from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
 

@@ -6,8 +6,8 @@ import random
 import pytest
 
 from gossip.config.settings import SettingError, load_settings
-from gossip.frontends.http.ignored_input import IgnoredInput
 from gossip.frontends.http.seeds.parser import read_seeds
+from gossip.observability.ignored_input import IgnoredInput
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'

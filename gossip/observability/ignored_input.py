@@ -13,11 +13,10 @@ Invariants:
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from urllib.parse import quote
 
 from gossip.clock import MonotonicSeconds
-from gossip.net.http.response import Response
 from gossip.observability.near_limit import REMEMBER_SECONDS
 
 MAX_WARNINGS = 10
@@ -38,11 +37,6 @@ def shown(name: str) -> str:
     """Returns a name from a client in single quotes, cut off, and with only harmless ASCII characters."""
     encoded = quote(name[:_NAME_CHARACTERS], safe=" /;:,[]$@*+?", errors="replace")
     return f"'{encoded[:_NAME_CHARACTERS]}{'...' if max(len(name), len(encoded)) > _NAME_CHARACTERS else ''}'"
-
-
-def with_warnings(problems: Sequence[str], response: Response) -> Response:
-    """Returns the response with a `Warning` header for each problem. The names in the problems come from `shown`."""
-    return response._replace(headers=(*response.headers, *(("Warning", f'299 - "{text}"') for text in problems)))
 
 
 class IgnoredInput:

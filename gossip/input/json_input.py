@@ -13,14 +13,12 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from itertools import accumulate
 from typing import Any, TypeGuard
 
-from gossip.frontends.http.formats.collections_json import refuse_marker
-from gossip.frontends.http.formats.encoding import validate_content_type
-from gossip.frontends.http.formats.text import ONE_OBJECT, explain_json_error
-from gossip.frontends.http.formats.url import validate_key
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
+from gossip.input.errors import InputTooLarge, InvalidInput
+from gossip.input.text import ONE_OBJECT, explain_json_error
+from gossip.input.validation import check_content_type, refuse_marker, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.net.blocking import about_to_block
-from gossip.net.http.response import HttpError
+from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.parsing.spelling import fold, most_similar
 
@@ -73,7 +71,7 @@ def parse_items(
 
     `expiry_after` converts an entry's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch. Entries
     without a `ttl` get `default_expiry`. If `default_expiry` is 0, they keep their own `expiry` field, even if that
-    time has passed. Raises HttpError, also for a value over `max_value_bytes`, or for too much JSON for `MAX_ITEMS`
+    time has passed. Raises InvalidInput, also for a value over `max_value_bytes`, or for too much JSON for `MAX_ITEMS`
     keys.
     """
     items = load_document(body, MAX_ITEMS)
@@ -82,28 +80,25 @@ def parse_items(
 
 
 def load_document(body: bytes, max_items: int, **hooks: Any) -> Any:
-    """Parses JSON that may have `max_items` keys, with the `hooks` of `json.loads`. Raises HttpError."""
+    """Parses JSON that may have `max_items` keys, with the `hooks` of `json.loads`. Raises InvalidInput."""
     check_structure(body, max_items)
     try:
         return json.loads(body.decode("utf-8-sig"), parse_int=_parse_int, **hooks)
     except ValueError as error:
-        raise HttpError(422, f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
+        raise InvalidInput(f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
 
 
 def parse_entries(
     items: dict[str, Any], max_value_bytes: int, expiry_after: Callable[[float | None], int], default_expiry: int = 0
 ) -> tuple[dict[bytes, Item], list[str]]:
-    """Returns the result of `parse_items` for a JSON object that is already parsed. Raises HttpError.
+    """Returns the result of `parse_items` for a JSON object that is already parsed. Raises InvalidInput.
 
     Respells the fields in `items` itself, because a copy of a large seed file would take much memory.
     """
     for key, item in items.items():
         items[key] = _respell(key, item)
     parsed = {
-        validate_key(key.encode(errors="surrogatepass")): parse_item(
-            key, item, max_value_bytes, expiry_after, default_expiry
-        )
-        for key, item in items.items()
+        to_key(key): parse_item(key, item, max_value_bytes, expiry_after, default_expiry) for key, item in items.items()
     }
     for item in parsed.values():
         refuse_marker(item.content_type)
@@ -123,13 +118,13 @@ def _explain_ignored(names: Collection[str]) -> list[str]:
 
 
 def lacks_value(key: str, item: object) -> bool:
-    """Returns whether an entry has neither `value` nor `base64`, in any spelling. Raises HttpError 422."""
+    """Returns whether an entry has neither `value` nor `base64`, in any spelling. Raises InvalidInput."""
     fields = _respell(key, item)
     return fields.get("value") is None and fields.get("base64") is None
 
 
 def _respell(key: str, item: object) -> Mapping[str, Any]:
-    """Returns an entry's fields under their documented names; none if it is no JSON object. Raises HttpError 422."""
+    """Returns an entry's fields under their documented names; none if it is no JSON object. Raises InvalidInput."""
     if not isinstance(item, dict):
         return {}
     # `value` and `base64` are one field in two forms, so either one wins over other spellings of the other.
@@ -138,7 +133,7 @@ def _respell(key: str, item: object) -> Mapping[str, Any]:
     try:
         return _ENTRY_FIELDS.respell(item)
     except AmbiguousField as error:
-        raise HttpError(422, f"in the entry of {key[:100]!r}, {error}") from None
+        raise InvalidInput(f"in the entry of {key[:100]!r}, {error}") from None
 
 
 def parse_lock_for(body: bytes) -> AbstractContextManager[object]:
@@ -196,11 +191,11 @@ def _is_deep(brackets: bytes) -> bool:
 
 
 def check_structure(body: bytes, max_items: int) -> None:
-    """Raises HttpError if a JSON text is nested too deeply, or has too many strings or brackets for `max_items` keys.
+    """Raises InvalidInput if JSON is nested too deeply, or has too many strings or brackets for `max_items` keys.
 
     Does not parse the text.
     """
-    too_many = HttpError(413, f"the JSON has too many values; write up to {max_items} keys in one request")
+    too_many = InputTooLarge(f"the JSON has too many values; write up to {max_items} keys in one request")
     if _unescape(body).count(b'"') > _QUOTES_PER_ITEM * max_items:
         raise too_many
     max_commas = MAX_JSON_ELEMENTS + _QUOTES_PER_ITEM * max_items
@@ -208,24 +203,24 @@ def check_structure(body: bytes, max_items: int) -> None:
         raise too_many
     brackets = _brackets(body, _BRACKETS_PER_ITEM * max_items + 1)
     if _is_deep(brackets):
-        raise HttpError(422, _FORM)
+        raise InvalidInput(_FORM)
     if len(brackets) > _BRACKETS_PER_ITEM * max_items:
         raise too_many
 
 
 def check_form(items: object) -> None:
-    """Raises HttpError 422 unless the parsed JSON of a bulk write is an object of entries by key.
+    """Raises InvalidInput unless the parsed JSON of a bulk write is an object of entries by key.
 
     A response of `/keys` and an event from `/watch`, which users paste by mistake, get error messages of their own.
     """
     if not isinstance(items, dict):
-        raise HttpError(422, _FORM)
+        raise InvalidInput(_FORM)
     if isinstance(items.get("keys"), list) and "next" in items:
-        raise HttpError(422, 'this is a page of /keys; use only its "entries", which it has with values=1')
+        raise InvalidInput('this is a page of /keys; use only its "entries", which it has with values=1')
     # In a seed file, "key" alone may be a key with a flat value.
     names = {name.lower() for name, content in items.items() if isinstance(content, str)}
     if "key" in names and not names.isdisjoint(("value", "base64", "origin")):
-        raise HttpError(422, f"this is a single entry or event; {ONE_OBJECT}")
+        raise InvalidInput(f"this is a single entry or event; {ONE_OBJECT}")
 
 
 def parse_item(
@@ -235,24 +230,24 @@ def parse_item(
     expiry_after: Callable[[float | None], int],
     default_expiry: int,
 ) -> Item:
-    """Returns the value and attributes in `item`, the JSON object of one key. Raises HttpError.
+    """Returns the value and attributes in `item`, the JSON object of one key. Raises InvalidInput.
 
     `expiry_after` converts the object's `ttl` in seconds to an expiry time, in microseconds since the Unix epoch.
     `default_expiry` is the expiry time that the request sets for all its keys without a `ttl`, or 0 for none. It
     overrides the object's `expiry` field, which may be left over from an earlier read of the key.
     """
     if (item.get("value") is None) == (item.get("base64") is None):
-        raise HttpError(422, f"the value of {key[:100]!r} must be an object such as {_ITEM}")
+        raise InvalidInput(f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
     if len(value) > max_value_bytes:
         size = f"{len(value)} bytes (limit {max_value_bytes})"
-        raise HttpError(413, f"the value of {key!r} is too long: {size}; write a shorter one, or raise MAX_VALUE_BYTES")
+        raise InputTooLarge(f"the value of {key!r} is too long: {size}; write a shorter one, or raise MAX_VALUE_BYTES")
     ttl, content_type = item.get("ttl"), item.get("contentType")
     if content_type is None:
         content_type = ""
     # A content type that is no string is replaced by an unprintable byte, which the validation then refuses.
     encoded_type = content_type.encode(errors="replace") if isinstance(content_type, str) else b"\0"
-    validate_content_type(encoded_type)
+    check_content_type(encoded_type)
     if ttl is None:
         expires_at = default_expiry or _parse_expiry(key, item.get("expiry"))
     else:
@@ -268,11 +263,11 @@ def _parse_text(key: str, text: object) -> bytes:
     if not isinstance(text, str):
         typed = json.dumps(text)
         example = json.dumps({"value": typed if len(typed) <= 40 else "text"})
-        raise HttpError(422, f"the value of {key[:100]!r} must be a string; put it in quotes: {example}")
+        raise InvalidInput(f"the value of {key[:100]!r} must be a string; put it in quotes: {example}")
     try:
         return text.encode()
     except UnicodeEncodeError:
-        raise HttpError(422, f"the value of {key[:100]!r} has an unpaired surrogate; for bytes, use base64") from None
+        raise InvalidInput(f"the value of {key[:100]!r} has an unpaired surrogate; for bytes, use base64") from None
 
 
 def _parse_base64(key: str, encoded: object) -> bytes:
@@ -280,19 +275,19 @@ def _parse_base64(key: str, encoded: object) -> bytes:
         with suppress(ValueError):
             # Whitespace is removed first, because tools such as `base64` wrap long lines.
             return base64.b64decode(encoded.encode().translate(None, _WHITESPACE), validate=True)
-    raise HttpError(422, f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
+    raise InvalidInput(f"the base64 of {key[:100]!r} is not valid; use the standard alphabet, with padding")
 
 
-class InvalidExpiry(HttpError):
+class InvalidExpiry(InvalidInput):
     """An entry's `expiry` is no valid time. `problem` is the message without its advice to use a TTL."""
 
     def __init__(self, key: str) -> None:
         self.problem = f"the expiry of {key[:100]!r} must be a number of microseconds since 1970, or null"
-        super().__init__(422, f"{self.problem}; for seconds from now, use ttl")
+        super().__init__(f"{self.problem}; for seconds from now, use ttl")
 
 
 def _parse_expiry(key: str, expiry: object) -> int:
-    """Returns an entry's `expiry` field in microseconds since the Unix epoch, or 0 for none. Raises HttpError 422."""
+    """Returns an entry's `expiry` field in microseconds since the Unix epoch, or 0 for none. Raises InvalidInput."""
     if expiry is None:
         return 0
     if _is_number(expiry) and (expiry == 0 or MIN_EXPIRY <= expiry <= MAX_EXPIRY):

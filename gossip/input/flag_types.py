@@ -5,9 +5,9 @@ Invariant: a warning shows no value but a spelling of the four boolean words.
 
 import logging
 
-from gossip.frontends.http.formats.json_input import parse_json
-from gossip.frontends.http.formats.text import to_utf8
-from gossip.frontends.http.ignored_input import MAX_WARNINGS, shown
+from gossip.input.json_input import parse_json
+from gossip.input.text import to_utf8
+from gossip.observability.ignored_input import MAX_WARNINGS, shown
 from gossip.store.entries.entry import Entry
 from gossip.store.keys.flags import FLAG_PREFIX
 from gossip.store.store import Store
