@@ -8,6 +8,7 @@ from gossip.clock import HybridClock, MonotonicSeconds
 from gossip.config.settings import Settings
 from gossip.container.cpu_limit import CpuLimit
 from gossip.container.memory_limit import MemoryLimit
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.threads import Threads
@@ -29,3 +30,4 @@ class Context(NamedTuple):
     cpu_limit: CpuLimit
     metrics: Metrics
     faults: FaultReporter
+    ignored_input: IgnoredInput

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from gossip.cli import DONE, FAILED, NEGATIVE, WrongUsage, fail, warn, write_line
 from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, read_batches
 from gossip.cli.progress import count_keys
-from gossip.cli.seed_file import check_prefixes, parse_seed_file
+from gossip.cli.seed_file import check_prefixes, read_seed_file
 from gossip.cli.transfer import input_name, open_input
-from gossip.config.settings import SettingError, load_settings
-from gossip.frontends.http.seeds.parser import without_expired
+from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.response import HttpError
+from gossip.seeds.reader import seeded_store
 from gossip.store.errors import StoreFull
 from gossip.store.layer import store_limits
 from gossip.store.store import Store
@@ -31,7 +31,7 @@ def run_file_check(path: str, pruned: Sequence[str]) -> int:
             try:
                 verdict = f"a valid export with {count_keys(_check_export(read_batches(file), store))}"
             except MayBeSeedFile as found:
-                verdict = f"a valid seed file with {count_keys(_check_seeds(found, store, name, prefixes))}"
+                verdict = f"a valid seed file with {count_keys(_check_seeds(found, settings, name, prefixes))}"
     except SettingError as error:
         raise WrongUsage(str(error)) from None
     except OSError as error:
@@ -49,13 +49,12 @@ def _check_export(batches: Iterable[Batch], store: Store) -> int:
     return sum(len(parse_records(store, lambda _: VOLATILE_LRU, lines, first)) for first, lines in batches)
 
 
-def _check_seeds(file: MayBeSeedFile, store: Store, name: str, prefixes: Sequence[str]) -> int:
+def _check_seeds(file: MayBeSeedFile, settings: Settings, name: str, prefixes: Sequence[str]) -> int:
     """Returns the number of keys. Raises DamagedFile or StoreFull."""
-    limits = store.limits
-    items = parse_seed_file(file, limits.store_bytes, limits.value_bytes, lambda text: warn(f"{name}: {text}"))
+    items = read_seed_file(file, settings, lambda text: warn(f"{name}: {text}"))
     check_prefixes(items, prefixes)
     for prefix in prefixes:
         if not any(key.startswith(prefix.encode()) for key in items):
             warn(f"{name}: no key begins with {prefix!r}, so the file would delete all such keys")
-    store.seed(without_expired(items))
+    seeded_store(items, settings)
     return len(items)

@@ -10,37 +10,40 @@ from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, in_batches
 from gossip.parsing.units import to_bytes
 
 if TYPE_CHECKING:
+    from gossip.config.settings import Settings
     from gossip.keyspace.attributes import Item
 
 Seeds = Mapping[bytes, "Item"]
 
 
-def read_seeds_for(file: MayBeSeedFile, stats: Mapping[str, str], warn: Callable[[str], None]) -> Seeds:
-    """Returns the result of `parse_seed_file` for the node with these statistics."""
+def settings_of(stats: Mapping[str, str]) -> "Settings":
+    """Returns settings with the limits of the node that has these statistics."""
     # Imported here, so that the other commands start quickly.
+    from dataclasses import replace
+
     from gossip.config.settings import load_settings
 
     defaults = load_settings({}, {})  # for an older node that doesn't report its limits
     store_size = re.search("MAX_STORE_BYTES:([^,]+)", stats.get("sharedSettings", ""))
-    max_store_bytes = to_bytes(store_size[1]) if store_size else defaults.max_store_bytes
-    return parse_seed_file(file, max_store_bytes, int(stats.get("maxValueBytes", defaults.max_value_bytes)), warn)
+    return replace(
+        defaults,
+        max_store_bytes=to_bytes(store_size[1]) if store_size else defaults.max_store_bytes,
+        max_value_bytes=int(stats.get("maxValueBytes", defaults.max_value_bytes)),
+    )
 
 
-def parse_seed_file(
-    file: MayBeSeedFile, max_store_bytes: int, max_value_bytes: int, warn: Callable[[str], None]
-) -> "dict[bytes, Item]":
-    """Returns a seed file's items by key, for a node with these limits. Raises OSError or DamagedFile.
+def read_seed_file(file: MayBeSeedFile, settings: "Settings", warn: Callable[[str], None]) -> Seeds:
+    """Returns a seed file's items by key. Raises OSError or DamagedFile.
 
     `warn` gets each problem that doesn't prevent the import.
     """
-    from gossip.frontends.http.seeds.parser import max_seed_file_bytes, parse_seeds
     from gossip.input.errors import InvalidInput
+    from gossip.seeds.reader import read_seeds
 
-    limit = max_seed_file_bytes(max_store_bytes)
     try:
-        items, problems = parse_seeds(_join(file, limit), limit, max_value_bytes)
+        items, problems = read_seeds(file.lines, settings)
     except InvalidInput as error:
-        raise _unusable(file, str(error)) from None
+        raise DamagedFile(f"{file}, and cannot be used as a seed file: {error}") from None
     for problem in problems:
         warn(problem)
     return items
@@ -48,7 +51,7 @@ def parse_seed_file(
 
 def check_prefixes(seeds: Seeds, prefixes: Sequence[str], exists: Callable[[bytes], object] = lambda _: False) -> None:
     """Raises DamagedFile if the keys seem to lack one of the prefixes. `exists` says whether the map has a key."""
-    from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
+    from gossip.seeds.lost_prefix import explain_lost_prefix
 
     if problem := explain_lost_prefix(seeds, [prefix.encode() for prefix in prefixes], exists):
         raise DamagedFile(f"it would delete all keys under a prefix, because {problem}")
@@ -58,19 +61,6 @@ def to_batches(seeds: Seeds) -> Iterator[Batch]:
     """Yields the records of a seed file's keys."""
     records = (_to_record(key, item.value, item.expires_at, item.content_type) for key, item in seeds.items())
     return in_batches(enumerate(records, 1))
-
-
-def _join(file: MayBeSeedFile, limit: int) -> bytes:
-    text = bytearray()
-    for line in file.lines:
-        text += line
-        if len(text) > limit:
-            raise _unusable(file, f"it has over {limit} bytes (the limit follows MAX_STORE_BYTES)")
-    return bytes(text)
-
-
-def _unusable(file: MayBeSeedFile, reason: str) -> DamagedFile:
-    return DamagedFile(f"{file}, and cannot be used as a seed file: {reason}")
 
 
 def _to_record(key: bytes, value: bytes, expiry: int, content_type: bytes) -> bytes:

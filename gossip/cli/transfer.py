@@ -18,7 +18,7 @@ from gossip.cli.client_commands import TOO_FEW_PEERS, NewParser, client_parser, 
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, MayBeSeedFile, end_line, read_batches
 from gossip.cli.progress import count_keys, progress
 from gossip.cli.prune import KeptKeys, list_keys, prune_prefix
-from gossip.cli.seed_file import check_prefixes, read_seeds_for, to_batches
+from gossip.cli.seed_file import check_prefixes, read_seed_file, settings_of, to_batches
 from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused
 from gossip.client.reasons import INVALID_LINE, OLDER_NODE
@@ -239,7 +239,7 @@ class Import:
             yield from read_batches(file)
         except MayBeSeedFile as found:
             self._is_seed_file = True
-            seeds = read_seeds_for(found, self._stats, lambda problem: warn(f"{name}: {problem}"))
+            seeds = read_seed_file(found, settings_of(self._stats), lambda problem: warn(f"{name}: {problem}"))
             live_keys = cache(lambda: {key.encode() for prefix in pruned for key in list_keys(self._client, prefix)})
             check_prefixes(seeds, pruned, lambda key: key in live_keys())
             yield from to_batches(seeds)

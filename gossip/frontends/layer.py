@@ -17,8 +17,6 @@ from gossip.frontends.http.formats.negotiation import with_json_errors
 from gossip.frontends.http.reports.node_status import NodeStatus
 from gossip.frontends.http.router import Router
 from gossip.frontends.http.routes import CLIENT_ROUTES, HEALTH_ROUTES, PORT_OF_PATH, bind_client_route
-from gossip.frontends.http.seeds.follower import SeedFollower
-from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM_MESSAGES
 from gossip.frontends.limits import PEER_LIMITS, PEER_THREADS, client_limits, command_port_limits
@@ -33,8 +31,8 @@ from gossip.net.listen import open_servers
 from gossip.net.listener import Listener
 from gossip.net.thread_pool import ThreadPool
 from gossip.observability import near_limit
-from gossip.observability.ignored_input import IgnoredInput
 from gossip.security.credentials import Credentials
+from gossip.seeds.layer import SeedLayer
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer
 from gossip.sync.push.wait_setting import WaitSetting
@@ -51,15 +49,13 @@ class PortLayer:
         storage: StoreLayer,
         sync: SyncLayer,
         keyspace: KeyspaceLayer,
-        managed: ManagedKeys,
-        follower: SeedFollower,
+        seeds: SeedLayer,
         credentials: Credentials,
-        ignored_input: IgnoredInput,
     ) -> None:
         self._settings = settings = context.settings
         self._credentials = credentials
         self._before_serving = sync.pauses.check
-        self._router = partial(Router, ignored_input=ignored_input, port_of_path=PORT_OF_PATH)
+        self._router = partial(Router, ignored_input=context.ignored_input, port_of_path=PORT_OF_PATH)
         self._client_threads = ThreadPool("client", max_threads=context.memory_limit.max_client_threads)
         self._memory = ClientMemory(context.metrics.evicted_clients)
         self.servers: dict[str, Sequence[Listener]] = dict.fromkeys(
@@ -68,18 +64,7 @@ class PortLayer:
         """By port, one server for each address. They start in this order, so that no probe passes too early."""
         events = EventEncoder(storage.store)
         streamer = Streamer(events.start_turn, settings.max_watchers, settings.request_seconds, STREAM_MESSAGES)
-        self.status = NodeStatus(
-            context,
-            storage,
-            sync,
-            keyspace,
-            managed,
-            follower,
-            self.servers,
-            streamer,
-            ignored_input,
-            credentials.expiries,
-        )
+        self.status = NodeStatus(context, storage, sync, keyspace, seeds, self.servers, streamer, credentials.expiries)
         self.services = ApiServices(
             store=storage.store,
             executor=keyspace.executor,
@@ -93,7 +78,7 @@ class PortLayer:
             monotonic=context.now,
             events=events,
             streamer=streamer,
-            ignored_input=ignored_input,
+            ignored_input=context.ignored_input,
         )
         self.peer_services = PeerServices(
             cluster=settings.cluster_name,

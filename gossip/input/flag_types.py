@@ -76,12 +76,10 @@ class MistypedFlags:
     """The flags in the map that were meant as booleans, whichever protocol or peer wrote them."""
 
     def __init__(self, store: Store) -> None:
-        """Call this before the node starts. The store may have its seeds already."""
+        """Call this while the store is empty."""
         self._lock = store.lock
         self._problems: dict[bytes, str] = {}
         self._logged: list[str] = []
-        for key, entry in store.items():
-            self._on_change(key, None, entry)
         store.on_change(self._on_change)
 
     def _on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:

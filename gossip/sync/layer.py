@@ -1,6 +1,5 @@
 """Assembles the layer that keeps a store in sync with the peers' stores."""
 
-from collections.abc import Callable
 from functools import partial
 
 from gossip.clock import MonotonicSeconds
@@ -31,8 +30,7 @@ from gossip.threads import seconds_until
 class SyncLayer:
     """The membership, the bootstrap, pushes, and the gossip round."""
 
-    def __init__(self, context: Context, store: Store, network: Network, on_copied: Callable[[], object]) -> None:
-        """`on_copied` is called once the node has copied the map, before any client reads."""
+    def __init__(self, context: Context, store: Store, network: Network) -> None:
         settings, now, rng, interval = context.settings, context.now, context.rng, context.settings.gossip_interval
         self._wait_for_successor = settings.wait_for_successor
         self._now, threads = now, context.threads
@@ -55,7 +53,7 @@ class SyncLayer:
         running_time = self.pauses.running_time  # a paused node asks nobody, so its peers' time must not run out
         renames = RenameGuard(settings, peers, discoveries, ready_pods, network.ask_foreign_map, running_time)
         self.bootstrap = bootstrap = Bootstrap(
-            peers, discoveries, ready_pods, running_time, threads, on_copied, settings.is_strict, restraint, renames
+            peers, discoveries, ready_pods, running_time, threads, settings.is_strict, restraint, renames
         )
 
         self.metadata = Metadata(store, bootstrap, settings)

@@ -20,7 +20,7 @@ B = {"flags/beta": "off", "flags/new": "on"}
 GONE_AT_ONCE = (
     "-c",
     "import os, runpy, sys; del sys.argv[0]; sys.path[0] = os.path.dirname(sys.argv[0]); "
-    "from gossip.frontends.http.seeds import follower; follower.GONE_SECONDS = follower.ASK_SECONDS = 0.5; "
+    "from gossip.seeds import follower; follower.GONE_SECONDS = follower.ASK_SECONDS = 0.5; "
     "runpy.run_path(sys.argv[0], run_name='__main__')",
 )
 

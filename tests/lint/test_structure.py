@@ -25,6 +25,7 @@ LAYERS = [
     ["atomic"],
     ["keyspace"],
     ["input"],
+    ["seeds"],
     ["frontends", "frontends.limits", "frontends.services"],
     ["frontends.connection"],
     ["frontends.http", "frontends.memcached", "frontends.redis"],
@@ -126,7 +127,7 @@ def test_only_the_redis_and_memcached_ports_know_of_event_loops() -> None:
 
 def test_only_the_peer_port_has_the_signer_and_only_reports_have_all_layers() -> None:
     assert front_ends_importing("Signer", "Credentials") == {"gossip.frontends.peer.exchange"}
-    assert front_ends_importing("StoreLayer", "SyncLayer", "KeyspaceLayer") == {
+    assert front_ends_importing("StoreLayer", "SyncLayer", "KeyspaceLayer", "SeedLayer") == {
         "gossip.frontends.http.reports.node_status"
     }
 

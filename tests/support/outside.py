@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 from gossip.config.settings import load_settings
 from gossip.context import Context
+from gossip.observability.ignored_input import IgnoredInput
 from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.sync.layer import SyncLayer
@@ -38,6 +39,7 @@ def fake_context(node_id, clock, now, rng, settings, threads=SYSTEM_THREADS) -> 
         cpu_limit=SimpleNamespace(cores=None, throttled_seconds=None, stats={}, start=lambda: None, check=lambda: None),
         metrics=Metrics(),
         faults=FaultReporter(),
+        ignored_input=IgnoredInput(now),
     )
 
 
@@ -90,4 +92,6 @@ class FakeNetwork:
 def sync_layer(store, network, now, rng=None, **settings) -> SyncLayer:
     """Returns the sync layer for a store, without the layers above it. Its threads are not started."""
     context = fake_context(store.node_id, store.clock, now, rng or random.Random(1), settings_with(**settings))
-    return SyncLayer(context, store, network, on_copied=lambda: None)
+    sync = SyncLayer(context, store, network)
+    sync.bootstrap.advance()
+    return sync

@@ -27,11 +27,11 @@ from gossip.config.setting_warnings import find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.container.memory_limit import MemoryLimit
-from gossip.frontends.http.seeds.parser import read_seeds
 from gossip.frontends.limits import files_needed, max_client_connections
 from gossip.net.limits import raise_open_files_limit
 from gossip.observability.ignored_input import IgnoredInput
 from gossip.parsing.address import Address
+from gossip.seeds.reader import load_seed_file
 from gossip.sync.push.links import MAX_LINKS
 from gossip.sync.push.wait_setting import ALL, WaitSetting
 
@@ -140,7 +140,8 @@ def _check_beside(settings: Settings) -> Iterator[Finding]:
     yield check_own_address(settings)
     ignored_input = IgnoredInput()
     try:
-        read_seeds(settings, ignored_input)
+        _, problems = load_seed_file(settings)
+        ignored_input.note("SEED_FILE", problems)
     except SettingError as error:
         yield wrong("settings", str(error))  # a node that has started with an earlier file still runs
     try:

@@ -147,7 +147,7 @@ class Tombstones:
         have expired. After that, no peer can bring one back, so the tombstone can be dropped."""
 
     def set_seeded_keys(self, keys: Collection[bytes]) -> None:
-        """Sets `seeded_keys`, after SEED_FILE has changed. Needs no lock."""
+        """Sets `seeded_keys`, after SEED_FILE was read. Needs no lock."""
         self.seeded_keys = keys
 
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:

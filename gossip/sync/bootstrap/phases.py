@@ -66,19 +66,18 @@ class Bootstrap:
         ready_pods: ReadyPods | None,
         now: Callable[[], MonotonicSeconds],
         threads: Threads,
-        on_copied: Callable[[], object],
         strict: bool,
         restraint: Restraint,
         renames: RenameGuard,
     ) -> None:
-        """`on_copied` is called at the end of a new node's copy, before clients read. `strict` is BOOTSTRAP_POLICY."""
+        """The phase is COPYING until the first `advance`, even without peers. `strict` is BOOTSTRAP_POLICY."""
         self._peers = peers
         self._discoveries = discoveries
         self._ready_pods = ready_pods
         self._now = now
-        self._on_copied = on_copied
+        self._on_copied: Callable[[], object] = lambda: None
         self._is_new_node = True
-        """Whether the end of this copy calls `on_copied`."""
+        """Whether the end of this copy calls `_on_copied`."""
         self._strict = strict
         self._has_had_map = False
         """Whether the node had ended a copy before it began this one."""
@@ -91,7 +90,10 @@ class Bootstrap:
         self.reads = ReadGate(lambda: self.not_ready_reason, now)
         """The gate for clients' reads, which opens when the node is READY."""
         self._begin_copying()
-        self.advance()
+
+    def call_when_copied(self, listener: Callable[[], object]) -> None:
+        """Has `listener` called at the end of a new node's copy, before clients read."""
+        self._on_copied = listener
 
     # Questions
 

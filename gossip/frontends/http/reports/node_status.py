@@ -8,16 +8,12 @@ from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
-from gossip.frontends.http.seeds.drift import SeedDrift
-from gossip.frontends.http.seeds.follower import SeedFollower
-from gossip.frontends.http.seeds.key_names import KeyNames
-from gossip.frontends.http.seeds.managed import ManagedKeys
 from gossip.input.flag_types import MistypedFlags
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
-from gossip.observability.ignored_input import IgnoredInput
 from gossip.security.expiry import Expiry, note_expiries
+from gossip.seeds.layer import SeedLayer
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.health import Health, health_of
@@ -34,11 +30,9 @@ class NodeStatus:
     storage: StoreLayer
     sync: SyncLayer
     keyspace: KeyspaceLayer
-    managed: ManagedKeys
-    follower: SeedFollower
+    seeds: SeedLayer
     servers: Mapping[str, Sequence[Listener]]
     streamer: Streamer
-    ignored_input: IgnoredInput
     find_expiries: Callable[[], list[Expiry]]
 
     def __post_init__(self) -> None:
@@ -46,8 +40,6 @@ class NodeStatus:
         self.setting_warnings = find_setting_warnings(self.context.settings, self.context.environ)
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
-        self._key_names = KeyNames(self.storage.store, self._pod_of)
-        self.seed_drift = SeedDrift(self.storage.store, self.context.settings, self.managed.file, self._key_names)
         self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
         self.history = ProblemHistory(self.context)
 
@@ -59,7 +51,6 @@ class NodeStatus:
         self._copy_time.check(self.sync.bootstrap.is_ready)
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
-            self.seed_drift.check()
 
     def warnings(self) -> list[NodeWarning]:
         """Returns all that the node warns about now."""
@@ -71,23 +62,16 @@ class NodeStatus:
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
             NodeWarning("successor", self._copy_time.warning),
-            *(
-                NodeWarning("seeds", t)
-                for t in (self.managed.file.error, self.managed.warning, self.seed_drift.warning)
-            ),
+            *(NodeWarning("seeds", text) for text in self.seeds.warnings()),
             *(NodeWarning("certificate", expiry.warning) for expiry in self._expiries),
-            *(NodeWarning("input", text) for text in (*self._mistyped_flags.problems(), *self.ignored_input.recent())),
+            *(NodeWarning("input", text) for text in self._mistyped_flags.problems()),
+            *(NodeWarning("input", text) for text in self.context.ignored_input.recent()),
         ]
         return [*self.setting_warnings, *(warning for warning in changing if warning.text)]
 
     def notes(self) -> list[NodeWarning]:
         """Returns the remarks for the doctor and the status page that are no problems, or not yet."""
-        notes = self.managed.describe(self._key_names), self.seed_drift.note, self.seed_drift.extra_flags_note
-        return [NodeWarning("seeds", text) for text in notes if text]
-
-    def _pod_of(self, node_id: int) -> str:
-        is_own = node_id == self.context.node_id
-        return self.context.settings.my_pod_name if is_own else self.sync.peers.stats.name_log.name_of(node_id)
+        return [NodeWarning("seeds", text) for text in self.seeds.notes()]
 
     def public_stats(self) -> dict[str, str]:
         """Returns the lines of `/stats` that peers and `doctor` also get over the peer port."""
@@ -99,7 +83,7 @@ class NodeStatus:
             "failingPeers": self._list_peers(Health.FAILING),
             "leftPeers": self._list_peers(Health.LEFT),
             "unprotectedLoad": self.keyspace.protection.loads_for_peers(),
-            **self.managed.stats,
+            **self.seeds.managed.stats,
         }
 
     def _list_peers(self, health: Health) -> str:
@@ -123,7 +107,7 @@ class NodeStatus:
             "sweep": self.storage.sweeper.alive,
             "streams": self.streamer.alive,
             "discovery": all(discovery.alive for discovery in self.sync.discoveries),
-            "seeds": self.follower.alive or not self.managed.is_on,
+            "seeds": self.seeds.alive,
             # Ports start one after the other, so a health check can arrive before the last one has started.
             **{port: not any(server.has_ended for server in servers) for port, servers in self.servers.items()},
         }

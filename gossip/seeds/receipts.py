@@ -30,7 +30,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
-from gossip.frontends.http.seeds.mounted import Content, Seed, essence
+from gossip.seeds.mounted import Content, Seed, essence
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
 from gossip.store.errors import ConditionFailed, StoreFull

@@ -8,8 +8,8 @@ import logging
 
 from gossip.clock import MICROS
 from gossip.config.settings import Settings
-from gossip.frontends.http.seeds.key_names import KeyNames
-from gossip.frontends.http.seeds.mounted import MountedFile, Seed
+from gossip.seeds.key_names import KeyNames
+from gossip.seeds.mounted import MountedFile, Seed
 from gossip.store.store import Store
 
 MOUNT_LAG_MICROS = 120 * MICROS

@@ -12,10 +12,9 @@ from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.config.settings import SettingError, Settings
-from gossip.frontends.http.seeds.parser import load_seed_file, without_expired
 from gossip.keyspace.attributes import Item
+from gossip.seeds.reader import load_seed_file, to_entries
 from gossip.store.entries.entry import Entry
-from gossip.store.layer import to_seeds
 from gossip.store.store import Store
 
 MAX_REREAD_BYTES = 2 * 2**20
@@ -70,7 +69,8 @@ class MountedFile:
         """`seeds` are those that the node has started with."""
         self._store = store
         self._settings = settings
-        self._start_keys = store.tombstones.seeded_keys
+        self._start_keys = seeds.keys()
+        store.tombstones.set_seeded_keys(self._start_keys)
         self._stat: _Stat | None = None
         self._looked_at: UnixMicros = 0
         self._lock = threading.Lock()
@@ -105,7 +105,7 @@ class MountedFile:
         """Replaces the content. Returns why it can't; empty if it has."""
         try:
             seeds, problems = load_seed_file(self._settings)
-            to_seeds(without_expired(seeds), self._settings)
+            to_entries(seeds, self._settings)
         except SettingError as error:
             effect = "no node can start with it, and a repair may take two minutes to reach this pod"
             return f"the changed {error}; {effect}"

@@ -1,20 +1,16 @@
-"""Reads a seed file: the JSON with the values that a node starts with (SEED_FILE), or that `import` applies.
+"""Parses a seed file: the JSON with the values that a node starts with (SEED_FILE), or that `import` applies.
 
 The file is one object. A key's value is an entry as in a bulk write, or else *flat*: a string stands for its text, and
 any other value for its JSON. An object is always an entry, so that a misspelled `value` is not stored in silence.
 """
 
 import json
-import os
 import re
 from collections import Counter
 from itertools import islice
 from typing import Any
 
-from gossip.clock import wall_micros
-from gossip.config.settings import SettingError, Settings
-from gossip.frontends.http.seeds.lost_prefix import explain_missing_flags
-from gossip.input.errors import InputTooLarge, InvalidInput
+from gossip.input.errors import InvalidInput
 from gossip.input.flag_types import explain_boolean, explain_quoted_number
 from gossip.input.json_input import (
     InvalidExpiry,
@@ -23,17 +19,11 @@ from gossip.input.json_input import (
     load_document,
     parse_entries,
 )
-from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
-from gossip.observability.ignored_input import MAX_WARNINGS, IgnoredInput, shown
+from gossip.observability.ignored_input import MAX_WARNINGS, shown
+from gossip.seeds.lost_prefix import explain_missing_flags
 
-_SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
-"""The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
-
-The ratio allows for JSON escapes. A larger file could exhaust the memory before its values turn out not to fit.
-"""
-
-_FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
+FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
 
 _FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
@@ -71,33 +61,6 @@ class _Object(dict[str, Any]):
         self.repeated = tuple(name for name, count in counts if count > 1)
 
 
-def read_seeds(settings: Settings, ignored_input: IgnoredInput) -> dict[bytes, Item]:
-    """Reads the node's initial values from SEED_FILE. Returns the items by key.
-
-    Skips expired values, and notes the file's problems. Raises SettingError if the file is unusable.
-    """
-    if not settings.seed_file:
-        return {}
-    items, problems = load_seed_file(settings)
-    ignored_input.note("SEED_FILE", problems)
-    return without_expired(items)
-
-
-def load_seed_file(settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
-    """Returns the items of SEED_FILE by key, and a sentence for each problem. Raises SettingError if it is unusable."""
-    limit = max_seed_file_bytes(settings.max_store_bytes)
-    try:
-        return parse_seeds(_read_text(settings.seed_file, limit), limit, settings.max_value_bytes)
-    except (InvalidInput, OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
-
-
-def max_seed_file_bytes(max_store_bytes: int) -> int:
-    """Returns the size limit of a seed file for a node with this MAX_STORE_BYTES."""
-    return _SEED_FILE_RATIO * max_store_bytes + _SEED_FILE_BYTES
-
-
 def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:
     """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises InvalidInput."""
     values = _parse_object(text, max_keys)
@@ -131,16 +94,6 @@ def _says_string(value: object) -> bool:
     return isinstance(value, str)
 
 
-def _read_text(path: str, limit: int) -> bytes:
-    if os.path.isdir(path):
-        raise InvalidInput(f"it is a folder; name one file in it, with {_FORM}")
-    with open(path, "rb") as file:
-        size = os.fstat(file.fileno()).st_size
-        if size > limit:
-            raise InputTooLarge(f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
-        return to_utf8(file.read(limit))
-
-
 def _parse_object(text: bytes, max_keys: int) -> _Object:
     try:
         values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
@@ -148,9 +101,9 @@ def _parse_object(text: bytes, max_keys: int) -> _Object:
         line = _FIRST_LINE.search(text)
         formats = (f"it looks like {name}" for pattern, name in _OTHER_FORMATS if line and pattern.match(line[1]))
         reason = next(formats, error)
-        raise InvalidInput(f"{reason}; write {_FORM}") from None
+        raise InvalidInput(f"{reason}; write {FORM}") from None
     if not isinstance(values, _Object):
-        raise InvalidInput(f"it is no JSON object; write {_FORM}")
+        raise InvalidInput(f"it is no JSON object; write {FORM}")
     check_form(values)
     return values
 
@@ -159,7 +112,7 @@ def _as_entry(key: str, value: object) -> dict[str, Any]:
     """Returns a key's value in the file as an entry of a bulk write. Raises InvalidInput."""
     if isinstance(value, dict):
         if lacks_value(key, value):
-            raise InvalidInput(f'{key[:100]!r} is an object without "value"; write {_FORM}, and {_OBJECT_FORM}')
+            raise InvalidInput(f'{key[:100]!r} is an object without "value"; write {FORM}, and {_OBJECT_FORM}')
         return value
     if isinstance(value, str):
         return {"value": value}
@@ -183,11 +136,5 @@ def _to_json(value: object) -> str:
     return value.text if isinstance(value, _Decimal) else text
 
 
-def without_expired(seeds: dict[bytes, Item]) -> dict[bytes, Item]:
-    """Returns the seeds that a node would start with now."""
-    now = wall_micros()
-    return {key: item for key, item in seeds.items() if not 0 < item.expires_at <= now}
-
-
-def _refuse_ttl(ttl: float | None) -> int:
+def _refuse_ttl(_: float | None) -> int:
     raise _HasTtl

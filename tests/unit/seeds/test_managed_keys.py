@@ -8,7 +8,7 @@ import random
 import pytest
 
 from gossip.clock import MICROS
-from gossip.frontends.http.seeds.follower import FileSearch
+from gossip.seeds.follower import FileSearch
 from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeMonotonicClock, exchange_between
 from tests.unit.frontends.http.api import Api
@@ -25,7 +25,7 @@ class Pod:
         self._cluster, self.path = cluster, cluster.folder / f"{number}.json"
         self.mount(flags)
         self.api = Api(node_id=number, limits=limits, seed_file=str(self.path), managed_prefixes=prefixes)
-        self.store, self.managed = self.api.store, self.api.node.managed
+        self.store, self.managed = self.api.store, self.api.node.seeds.managed
 
     def mount(self, flags, age=0):
         """Replaces the file as a kubelet does, a second later."""
@@ -283,7 +283,7 @@ def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
     cluster.wait(600)
     cluster.step()
     for each in (pod, lagging):
-        each.api.status.tick()
+        each.api.node.seeds.tick()
     file = "SEED_FILE, version 35f30739, which 'pod-1' applied at 2023-11-14T22:13:25Z"
     by_hand = "(written by 'pod-1' at 2023-11-14T22:13:26Z)"
     assert pod.report("notes") == [
@@ -298,7 +298,7 @@ def test_keys_outside_the_prefixes_stay_initial_values(cluster):
     pod = cluster.start(A | {"greeting": "hello"})
     pod.mount(B | {"greeting": "ahoy"})
     cluster.step()
-    pod.api.status.tick()
+    pod.api.node.seeds.tick()
     assert pod.api.values()[b"greeting"] == b"hello"
     assert pod.report("warnings")[0].startswith("SEED_FILE differs from the map for 'greeting' (from another version")
 

@@ -7,8 +7,8 @@ from functools import partial
 
 from gossip.clock import MonotonicSeconds
 from gossip.context import Context
-from gossip.frontends.http.seeds.managed import DIGEST_STATISTIC, ManagedKeys
 from gossip.parsing.address import Address
+from gossip.seeds.managed import DIGEST_STATISTIC, ManagedKeys
 from gossip.sync.pauses import PauseDetector
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.read_gate import ReadGate

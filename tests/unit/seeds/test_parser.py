@@ -6,8 +6,8 @@ import random
 import pytest
 
 from gossip.config.settings import SettingError, load_settings
-from gossip.frontends.http.seeds.parser import read_seeds
 from gossip.observability.ignored_input import IgnoredInput
+from gossip.seeds.reader import load_seed_file
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
@@ -82,7 +82,7 @@ def test_error_shows_the_right_form(tmp_path, content, reason):
 
 def test_error_for_a_folder_asks_for_a_file(tmp_path):
     with pytest.raises(SettingError) as refused:
-        read_seeds(load_settings({}, {"SEED_FILE": str(tmp_path)}), IgnoredInput())
+        load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path)}))
     assert str(refused.value).endswith(f"cannot be used: it is a folder; name one file in it, with {FORM}")
 
 

@@ -7,9 +7,9 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.config.settings import load_settings
-from gossip.frontends.http.seeds.drift import SeedDrift
-from gossip.frontends.http.seeds.key_names import KeyNames
-from gossip.frontends.http.seeds.mounted import MountedFile
+from gossip.seeds.drift import SeedDrift
+from gossip.seeds.key_names import KeyNames
+from gossip.seeds.mounted import MountedFile
 from tests.support.fakes import exchange_between, make_store
 from tests.unit.frontends.http.api import Api
 
@@ -140,7 +140,7 @@ def test_warning_is_printable_and_shows_no_secret(tmp_path):
 
 
 def test_large_file_is_named_in_part_and_compared_less_often(monkeypatch, tmp_path):
-    monkeypatch.setattr("gossip.frontends.http.seeds.drift._KEYS_PER_SECOND", 20)
+    monkeypatch.setattr("gossip.seeds.drift._KEYS_PER_SECOND", 20)
     keys = [f"{number:02}" for number in range(25)]
     mount = Mount(tmp_path / "flags.json", {}, dict.fromkeys(keys, "new"))
     mount.api.put("/map/00", b"new")

@@ -7,11 +7,11 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from gossip.config.settings import Settings
-from gossip.frontends.http.seeds.key_names import KeyNames, format_time, name_keys
-from gossip.frontends.http.seeds.lost_prefix import explain_lost_prefix
-from gossip.frontends.http.seeds.mounted import Content, MountedFile
-from gossip.frontends.http.seeds.receipts import ManagedPrefix, Receipt
 from gossip.observability.ignored_input import IgnoredInput
+from gossip.seeds.key_names import KeyNames, format_time, name_keys
+from gossip.seeds.lost_prefix import explain_lost_prefix
+from gossip.seeds.mounted import Content, MountedFile
+from gossip.seeds.receipts import ManagedPrefix, Receipt
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 
@@ -30,7 +30,7 @@ class ManagedKeys:
         outermost = [prefix for prefix in prefixes if sum(map(prefix.startswith, prefixes)) == 1]
         self._prefixes = [ManagedPrefix(store, prefix, settings.my_pod_name) for prefix in outermost]
         self._store = store
-        self.file = file
+        self._file = file
         self._lock = threading.Lock()
         self.warning = ""
         """A sentence that says why keys don't follow a file that can be read; or empty."""
@@ -48,7 +48,7 @@ class ManagedKeys:
     @property
     def stats(self) -> dict[str, str]:
         """The statistics that peers ask for."""
-        return {DIGEST_STATISTIC: self.file.content.digest} if self.is_on else {}
+        return {DIGEST_STATISTIC: self._file.content.digest} if self.is_on else {}
 
     def applied_prefixes(self) -> tuple[bytes, ...]:
         """Returns the prefixes to which a file was applied. The seeds of another file don't belong there."""
@@ -57,7 +57,7 @@ class ManagedKeys:
     def other_files(self) -> set[str]:
         """Returns the digests of the applied files that are not this node's."""
         receipts = filter(None, (each.receipt for each in self._prefixes))
-        return {receipt.digest for receipt in receipts if receipt.digest != self.file.content.digest}
+        return {receipt.digest for receipt in receipts if receipt.digest != self._file.content.digest}
 
     def compare(self) -> None:
         """Notes the changes of the file and the map, and writes nothing."""
@@ -70,8 +70,8 @@ class ManagedKeys:
             return
         with self._lock:
             content = self._compare()
-            warning = "" if self.file.error else self._explain_mistake(content)
-            if not (self.file.error or warning):
+            warning = "" if self._file.error else self._explain_mistake(content)
+            if not (self._file.error or warning):
                 with suppress(StoreDraining):
                     for each in self._prefixes:
                         each.follow(gone)
@@ -82,8 +82,8 @@ class ManagedKeys:
             self.warning = warning
 
     def _compare(self) -> Content:
-        self.file.reread()
-        content = self.file.content
+        self._file.reread()
+        content = self._file.content
         for each in self._prefixes:
             each.compare(content)
         return content
@@ -116,7 +116,7 @@ class ManagedKeys:
             for each in self._prefixes:
                 if receipt := each.receipt:
                     prefixes_by_file[self._describe_file(receipt)].append(each.prefix.decode())
-                    if receipt.digest == self.file.content.digest:
+                    if receipt.digest == self._file.content.digest:
                         by_hand |= each.differing - each.refused
         parts = [
             f"the keys under {' and '.join(prefixes)} follow {file}" for file, prefixes in prefixes_by_file.items()
@@ -126,6 +126,6 @@ class ManagedKeys:
         return "; ".join(parts)
 
     def _describe_file(self, receipt: Receipt) -> str:
-        whose = "this pod's SEED_FILE" if receipt.digest == self.file.content.digest else "another SEED_FILE"
+        whose = "this pod's SEED_FILE" if receipt.digest == self._file.content.digest else "another SEED_FILE"
         applied_at = format_time(receipt.applied_at)
         return f"{whose}, version {receipt.digest[:8]}, which {receipt.pod!a} applied at {applied_at}"

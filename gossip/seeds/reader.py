@@ -1,0 +1,77 @@
+"""Reads a seed file within a node's limits. The node, `import` and `doctor` all do so with `read_seeds`."""
+
+import os
+from collections.abc import Iterable, Mapping
+from functools import partial
+
+from gossip.clock import wall_micros
+from gossip.config.settings import SettingError, Settings
+from gossip.input.errors import InputTooLarge, InvalidInput
+from gossip.input.text import to_utf8
+from gossip.keyspace.attributes import Item
+from gossip.seeds.parser import FORM, parse_seeds
+from gossip.store.entries.entry import Entry
+from gossip.store.errors import StoreFull
+from gossip.store.layer import store_limits
+from gossip.store.store import Store
+
+_SEED_FILE_RATIO, _SEED_FILE_BYTES = 3, 2**20
+"""The size limit of a seed file is this ratio times MAX_STORE_BYTES, plus this number of bytes.
+
+The ratio allows for JSON escapes. A larger file could exhaust the memory before its values turn out not to fit.
+"""
+
+_CHUNK_BYTES = 2**20
+
+
+def read_seeds(source: str | Iterable[bytes], settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
+    """Returns a seed file's items by key, and a sentence for each problem. Raises InvalidInput or OSError.
+
+    `source` is the file's path, or its content in pieces.
+    """
+    limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
+    if not isinstance(source, str):
+        return parse_seeds(_join(source, limit), limit, settings.max_value_bytes)
+    if os.path.isdir(source):
+        raise InvalidInput(f"it is a folder; name one file in it, with {FORM}")
+    with open(source, "rb") as file:
+        if (size := os.fstat(file.fileno()).st_size) > limit:
+            raise InputTooLarge(f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
+        return read_seeds(iter(partial(file.read, _CHUNK_BYTES), b""), settings)
+
+
+def load_seed_file(settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
+    """Returns the result of `read_seeds` for SEED_FILE; nothing if it is not set. Raises SettingError."""
+    try:
+        return read_seeds(settings.seed_file, settings) if settings.seed_file else ({}, [])
+    except (InvalidInput, OSError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+
+
+def to_entries(items: Mapping[bytes, Item], settings: Settings) -> dict[bytes, Entry]:
+    """Returns the entries that a node would start with now. Raises SettingError if they don't fit."""
+    try:
+        return dict(seeded_store(items, settings).items())
+    except StoreFull:
+        raise SettingError(f"SEED_FILE={settings.seed_file} does not fit into MAX_STORE_BYTES") from None
+
+
+def seeded_store(items: Mapping[bytes, Item], settings: Settings) -> Store:
+    """Returns a store of its own with the items that have not expired. Raises StoreFull."""
+    store, now = Store(0, limits=store_limits(settings)), wall_micros()
+    store.seed({key: item for key, item in items.items() if not 0 < item.expires_at <= now})
+    return store
+
+
+def _join(pieces: Iterable[bytes], limit: int) -> bytes:
+    """Returns the whole text in UTF-8."""
+    text = bytearray()
+    for piece in pieces:
+        text += piece
+        if len(text) > limit:
+            raise InputTooLarge(f"it has over {limit} bytes (the limit follows MAX_STORE_BYTES)")
+    try:
+        return to_utf8(bytes(text))
+    except UnicodeDecodeError as error:
+        raise InvalidInput(str(error)) from None
