@@ -9,11 +9,8 @@ import logging
 from gossip.clock import MICROS
 from gossip.config.settings import Settings
 from gossip.seeds.key_names import KeyNames
-from gossip.seeds.mounted import MountedFile, Seed
+from gossip.seeds.mounted import MOUNT_LAG_SECONDS, MountedFile, Seed
 from gossip.store.store import Store
-
-MOUNT_LAG_MICROS = 120 * MICROS
-"""How long a changed ConfigMap may take to reach a pod. A younger write may be the import of that new file."""
 
 _KEYS_PER_SECOND = 1_000
 """The most seeds that are compared per second, on average. A larger file is compared less often."""
@@ -81,8 +78,9 @@ class SeedDrift:
         return entry is not None and entry.value == seed.value
 
     def _is_recent(self, key: bytes) -> bool:
-        entry = self._store.get_stored(key)
-        return entry is not None and entry.stamp > max(self._file.read_at, self._store.clock.wall() - MOUNT_LAG_MICROS)
+        """Returns whether the key's write may be the import of a new file that has not reached this pod."""
+        entry, lag_began = self._store.get_stored(key), self._store.clock.wall() - MOUNT_LAG_SECONDS * MICROS
+        return entry is not None and entry.stamp > max(self._file.read_at, lag_began)
 
     def _describe_recent(self, keys: set[bytes]) -> str:
         return (

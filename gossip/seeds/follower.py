@@ -9,6 +9,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.context import Context
 from gossip.parsing.address import Address
 from gossip.seeds.managed import DIGEST_STATISTIC, ManagedKeys
+from gossip.seeds.receipts import GONE_SECONDS, Digests
 from gossip.sync.pauses import PauseDetector
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.read_gate import ReadGate
@@ -18,10 +19,6 @@ MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS = 0.5, 1.0
 """The range of the time between two looks at the file. It is random, so that nodes which share a file seldom apply it
 at the same moment, which would show each change twice to watchers."""
 
-GONE_SECONDS = 15.0
-"""Seconds without a running pod that has the applied file, after which an older file wins. A crashed sidecar is usually
-back sooner."""
-
 ASK_SECONDS = 3.0
 """Time between two searches for a peer that has the applied file."""
 
@@ -29,26 +26,26 @@ log = logging.getLogger("gossipcar.node")
 
 
 class FileSearch:
-    """Finds out whether a running peer still has one file. A peer that doesn't answer may have it."""
+    """Finds out whether a running peer still has one of some files. A peer that doesn't answer may have one."""
 
     def __init__(
         self,
-        digest: str,
+        digests: Digests,
         running_peers: Callable[[], Iterable[Address]],
         ask_stats: Callable[[Address], Mapping[str, str] | None],
         now: Callable[[], MonotonicSeconds],
     ) -> None:
-        self._digest = digest
+        self._digests = digests
         self._running_peers = running_peers
         self._ask_stats = ask_stats
         self._now = now
         self._asked_at: MonotonicSeconds = -math.inf
         self._seen_at = now()
         self._holder: Address | None = None
-        """The peer that may have had the file last. It is asked first, so a search usually takes one request."""
+        """The peer that last may have had one. It is asked first, so a search usually takes one request."""
 
     def is_gone(self) -> bool:
-        """Returns whether no running peer has had the file for `GONE_SECONDS`. Blocks."""
+        """Returns whether no running peer has had one of the files for `GONE_SECONDS`. Blocks."""
         now = self._now()
         if now - self._asked_at < ASK_SECONDS:
             return False
@@ -61,7 +58,7 @@ class FileSearch:
 
     def _may_have_file(self, address: Address) -> bool:
         stats = self._ask_stats(address)
-        return stats is None or stats.get(DIGEST_STATISTIC) == self._digest
+        return stats is None or stats.get(DIGEST_STATISTIC) in self._digests
 
 
 class SeedFollower(Daemon):
@@ -81,7 +78,7 @@ class SeedFollower(Daemon):
             ask_stats=partial(client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
             now=pauses.running_time,
         )
-        self._searches: dict[str, FileSearch] = {}
+        self._searches: dict[Digests, FileSearch] = {}
 
     def _run(self) -> None:
         while not self._stopping.wait(self._rng.uniform(MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS)):
@@ -93,8 +90,8 @@ class SeedFollower(Daemon):
     def step(self) -> None:
         """Follows the file once, if the node has the current map. Blocks."""
         before = self._searches
-        self._searches = {each: before.get(each) or self._new_search(each) for each in self._managed.other_files()}
-        gone = {digest for digest, search in self._searches.items() if search.is_gone()}
+        self._searches = {each: before.get(each) or self._new_search(each) for each in self._managed.rivals()}
+        gone = {rivals for rivals, search in self._searches.items() if search.is_gone()}
         self._pauses.check()  # during a pause, another node may have applied the file, and clients have written
         if self._reads.is_open:
             self._managed.follow(gone)

@@ -11,7 +11,8 @@ from gossip.observability.ignored_input import IgnoredInput
 from gossip.seeds.key_names import KeyNames, format_time, name_keys
 from gossip.seeds.lost_prefix import explain_lost_prefix
 from gossip.seeds.mounted import Content, MountedFile
-from gossip.seeds.receipts import ManagedPrefix, Receipt
+from gossip.seeds.prefix import ManagedPrefix
+from gossip.seeds.receipts import Digests, Receipt
 from gossip.store.errors import StoreDraining
 from gossip.store.store import Store
 
@@ -54,18 +55,18 @@ class ManagedKeys:
         """Returns the prefixes to which a file was applied. The seeds of another file don't belong there."""
         return tuple(each.prefix for each in self._prefixes if each.receipt)
 
-    def other_files(self) -> set[str]:
-        """Returns the digests of the applied files that are not this node's."""
-        receipts = filter(None, (each.receipt for each in self._prefixes))
-        return {receipt.digest for receipt in receipts if receipt.digest != self._file.content.digest}
+    def rivals(self) -> set[Digests]:
+        """Returns, for each prefix that waits, the files that must be gone for this node's file to win."""
+        with self._lock:
+            return {rivals for each in self._prefixes if (rivals := each.rivals())}
 
     def compare(self) -> None:
         """Notes the changes of the file and the map, and writes nothing."""
         with self._lock:
             self._compare()
 
-    def follow(self, gone: Collection[str] = ()) -> None:
-        """Makes the keys follow the file. `gone` has the digests of files that no running pod has."""
+    def follow(self, gone: Collection[Digests] = ()) -> None:
+        """Makes the keys follow the file. `gone` has those of the `rivals` that are gone."""
         if not self.is_on:
             return
         with self._lock:

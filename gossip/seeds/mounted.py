@@ -6,7 +6,7 @@ import os
 import stat
 import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
@@ -16,6 +16,9 @@ from gossip.keyspace.attributes import Item
 from gossip.seeds.reader import load_seed_file, to_entries
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
+
+MOUNT_LAG_SECONDS = 120
+"""How long a changed ConfigMap may take to reach a pod."""
 
 MAX_REREAD_BYTES = 2 * 2**20
 """A larger file is not read again, because parsing it beside a full map could exceed the memory limit of all pods."""
@@ -41,6 +44,8 @@ class Content:
     """When it reached this pod: usually the file's modification time."""
     problems: Sequence[str] = ()
     """A sentence for each doubtful value."""
+    is_change: bool = False
+    """Whether the node has had other keys or values in its file before."""
 
     @cached_property
     def digest(self) -> str:
@@ -93,7 +98,7 @@ class MountedFile:
             written_at = min(max(found.modified_at_ns // 1000, previous_look), self.read_at)
             self.is_too_large = is_change and found.size > MAX_REREAD_BYTES
             if found.size <= MAX_REREAD_BYTES:
-                self.error = self._load(written_at)
+                self.error = self._load(written_at, is_change)
             elif is_change:
                 self.error = _TOO_LARGE if self._settings.managed_prefixes else ""
             else:
@@ -101,7 +106,7 @@ class MountedFile:
             if self.error:
                 log.warning("changed files cannot be used", extra={"problem": self.error})
 
-    def _load(self, written_at: UnixMicros) -> str:
+    def _load(self, written_at: UnixMicros, is_change: bool) -> str:
         """Replaces the content. Returns why it can't; empty if it has."""
         try:
             seeds, problems = load_seed_file(self._settings)
@@ -111,7 +116,10 @@ class MountedFile:
             return f"the changed {error}; {effect}"
         # New pods start with this file, and this node may add its own seeds again (`Bootstrap.restart`).
         self._store.tombstones.set_seeded_keys({*self._start_keys, *seeds})
-        self.content = Content(seeds, written_at, problems)
+        content = Content(seeds, written_at, problems, is_change)
+        # A kubelet writes all files of a ConfigMap again if one of them changes. That must not make this one newer.
+        is_same = is_change and content.digest == self.content.digest
+        self.content = replace(self.content, problems=problems) if is_same else content
         return ""
 
 

@@ -144,7 +144,7 @@ class Deployment:
         self._timeline.call_later(1, self._reconcile)
         for pod in self.pods:
             if pod.sidecar and not (pod.is_ready or pod.machine.is_paused or pod.is_terminating):
-                pod.is_ready = pod.sidecar.readyz().status == 200
+                pod.is_ready = self._passes_probes(pod)
             self._report_status(pod)
         self._roll()
         for template, replicas in self._replica_sets.items():
@@ -153,6 +153,9 @@ class Deployment:
                 self._create(template)
             for pod in sorted(pods, key=lambda pod: not pod.is_ready)[replicas:]:
                 self.delete(pod)
+
+    def _passes_probes(self, pod):
+        return pod.sidecar.readyz().status == 200
 
     def _roll(self):
         """Sizes the ReplicaSets as the Deployment controller does, with 25 % for `maxSurge` and `maxUnavailable`."""
@@ -186,23 +189,25 @@ class Deployment:
     def _start_sidecar(self, pod):
         if pod.is_terminating:
             return
-        suffix = "".join(_SUFFIXES[int(digit)] for digit in pod.name.split()[-1].zfill(5))
-        application = "shop" if pod.template else "blog"
-        settings = replace(
-            self._settings,
-            cluster_name=pod.template.cluster_name if pod.template else application,
-            my_pod_name=f"{application}-7d9f8c6b54-{suffix}",
-            my_pod_ip=pod.host,
-        )
         name = f"{pod.name}.{pod.restarts}" if pod.restarts else pod.name
         dns = {"peers": self._peers_service.look_up, "ready": self._ready_service.look_up}
         if not pod.template:
             dns = {"peers": lambda: ([pod], 30), "ready": lambda: ([], 30)}
         pod.restarts += 1
-        pod.sidecar = Sidecar(pod, name, settings, self._timeline, self._network, dns, self._rng)
+        pod.sidecar = Sidecar(pod, name, self._settings_of(pod), self._timeline, self._network, dns, self._rng)
         if pod.template:
             self._on_start(pod.sidecar)
         pod.sidecar.start()
+
+    def _settings_of(self, pod):
+        suffix = "".join(_SUFFIXES[int(digit)] for digit in pod.name.split()[-1].zfill(5))
+        application = "shop" if pod.template else "blog"
+        return replace(
+            self._settings,
+            cluster_name=pod.template.cluster_name if pod.template else application,
+            my_pod_name=f"{application}-7d9f8c6b54-{suffix}",
+            my_pod_ip=pod.host,
+        )
 
     def _terminate(self, pod):
         pod.is_ready = False

@@ -69,7 +69,7 @@ class Cluster:
         for pod in pods:
             self.wait(1)
             running = {each.managed.stats["seedDigest"] for each in self.pods}
-            pod.managed.follow(gone=pod.managed.other_files() - running)
+            pod.managed.follow(gone=[rivals for rivals in pod.managed.rivals() if rivals.isdisjoint(running)])
             self.sync(pods)
 
     def sync(self, pods):
@@ -139,10 +139,14 @@ def test_rollback_reaches_pods_that_never_had_the_newer_file(cluster, three):
     assert cluster.flags == A
 
 
-def test_file_goes_with_the_last_pod_that_has_it(cluster, three):
+def test_file_goes_with_its_last_pod_once_the_other_mounts_have_had_their_time(cluster, three):
     three[0].mount(B)
     cluster.step()
     cluster.pods.remove(three[0])
+    cluster.wait(90)
+    cluster.step()
+    assert cluster.flags == B
+    cluster.wait(30)
     cluster.step()
     assert cluster.flags == A
 
@@ -328,6 +332,7 @@ def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, thr
         pod.mount(source)
         cluster.step(rng.sample(three, rng.randint(1, 3)))
     for _ in range(3):
+        cluster.wait(120)
         cluster.step()
     assert cluster.flags == source
 
@@ -337,7 +342,7 @@ def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, thr
 )
 def test_file_is_gone_after_15_seconds_in_which_each_running_peer_has_denied_it(answer, is_gone):
     clock, asked = FakeMonotonicClock(), []
-    search = FileSearch("b", lambda: [1, 2], lambda peer: asked.append(peer) or {1: {}, 2: answer}[peer], clock)
+    search = FileSearch({"b", "c"}, lambda: [1, 2], lambda peer: asked.append(peer) or {1: {}, 2: answer}[peer], clock)
     verdicts = []
     for _ in range(16):
         verdicts.append(search.is_gone())

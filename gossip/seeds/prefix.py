@@ -1,0 +1,162 @@
+"""Makes the keys under one of MANAGED_PREFIXES follow SEED_FILE. `receipts.py` says which pod's file wins.
+
+A node *applies* a file that wins: it makes all keys equal to the file, and writes a receipt. While its file is the
+applied one, it restores the keys that differ from the file, unless they were written *by hand*: after the receipt.
+
+Invariants:
+
+- A write by hand lasts until another file is applied, because it is later than the receipt.
+- Only keys that differ are written, so an idle cluster writes nothing.
+- The receipt is dated after its keys. So if nodes apply different files at once, the receipt that wins is later than
+  the other file's keys, which are then restored.
+- A map that merely has its seeds gets a receipt that loses to each other one, as seeds do. So a pod that has started
+  without the map undoes nothing when it meets the map.
+- The work grows with the file and the keys under the prefix, not with the map.
+"""
+
+import logging
+from collections.abc import Collection
+
+from gossip.clock import UnixMicros
+from gossip.seeds.mounted import Content, Seed, essence
+from gossip.seeds.receipts import Digests, Receipt, decode_receipt
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.entry import MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
+from gossip.store.errors import ConditionFailed, StoreFull
+from gossip.store.store import Store
+
+RECEIPT_PREFIX = b"\0applied/"
+
+log = logging.getLogger("gossipcar.node")
+
+
+class ManagedPrefix:
+    """The keys under one prefix. One thread at a time calls its methods."""
+
+    def __init__(self, store: Store, prefix: bytes, pod: str) -> None:
+        """Call this while the store is empty. `pod` is this node's name."""
+        self.prefix = prefix
+        self._store = store
+        self._pod = pod
+        self._receipt_key = RECEIPT_PREFIX + prefix
+        self._content = Content({}, 0)
+        self._seeds: dict[bytes, Seed] = {}
+        """The part of `_content` under the prefix."""
+        self._changed: set[bytes] = set()
+        """The keys whose entries have changed since they were compared with the file. The store's lock guards it."""
+        self.differing: set[bytes] = set()
+        """The keys that differed from this node's file at the latest `compare`."""
+        self.refused: set[bytes] = set()
+        """The keys of the applied file for which the map had no room at the latest `follow`."""
+        store.on_change(self._on_change)
+
+    def _on_change(self, key: bytes, old: Entry | None, new: Entry | None) -> None:
+        if (name := client_key(key)).startswith(self.prefix):
+            self._changed.add(name)
+
+    @property
+    def receipt(self) -> Receipt | None:
+        """The map's receipt; None if it has none, or one that this release can't read."""
+        entry = self._store.get_stored(self._receipt_key)
+        return decode_receipt(entry.value) if entry and entry.value else None
+
+    def rivals(self) -> Digests | None:
+        """Returns the files that must be gone for the file of the latest `compare` to win; None if that is moot."""
+        content, receipt = self._content, self.receipt
+        if not receipt or receipt.digest == content.digest or receipt.is_outdated_by(content):
+            return None
+        return receipt.rivals_of(content, self._store.clock.wall())
+
+    def compare(self, content: Content) -> None:
+        """Updates `differing`, for the keys that have changed in the map or in the file."""
+        with self._store.lock:
+            keys, self._changed = self._changed, set()
+        if content is not self._content:
+            seeds = {key: seed for key, seed in content.seeds.items() if key.startswith(self.prefix)}
+            keys.update(self.differing, self._seeds, seeds)  # a key with a value is among these
+            self._content, self._seeds = content, seeds
+        self.differing -= keys
+        self.differing.update(filter(self._differs, keys))
+
+    def follow(self, gone: Collection[Digests]) -> None:
+        """Acts on the file of the latest `compare`. Raises StoreDraining.
+
+        `gone` has the earlier results of `rivals` that are gone.
+        """
+        content, receipt = self._content, self.receipt
+        self.refused = set()
+        if receipt and receipt.digest == content.digest:
+            self._restore(receipt)
+        elif not receipt and not self.differing:
+            self._write_first_receipt()
+        elif not receipt or receipt.is_outdated_by(content) or self.rivals() in gone:
+            self._apply(replaced=receipt)
+
+    def _wanted(self, key: bytes) -> Seed | None:
+        seed = self._seeds.get(key)
+        return None if seed and 0 < seed.expires_at <= self._store.clock.wall() else seed
+
+    def _differs(self, key: bytes) -> bool:
+        entry, seed = self._store.get(key), self._wanted(key)
+        if not (entry and seed):
+            return bool(entry or seed)
+        return essence(entry) != essence(seed) or entry.is_flushable
+
+    def _write_first_receipt(self) -> None:
+        now = self._store.clock.wall()
+        value = self._new_receipt(None, now).encode()
+        # Of two such receipts, the older one wins by its origin.
+        self._store.merge([(self._receipt_key, Entry(SEED_TIME, MAX_ORIGIN - now, value))])
+
+    def _apply(self, replaced: Receipt | None) -> None:
+        changed = self._write_keys(until=self._store.issue_timestamp())
+        self._write_receipt(self._new_receipt(replaced, self._store.issue_timestamp()))
+        log.info("applied SEED_FILE", extra={"prefix": self.prefix.decode(), "changed": changed})
+
+    def _new_receipt(self, replaced: Receipt | None, now: UnixMicros) -> Receipt:
+        if replaced:
+            return replaced.replaced_by(self._content, now, self._pod)
+        return Receipt(self._content.digest, self._content.written_at, now, self._pod)
+
+    def _restore(self, receipt: Receipt) -> None:
+        entry = self._store.get_stored(self._receipt_key)
+        # A clock that was ahead repairs the entry's timestamp, but not the time in its value.
+        applied_at = min(receipt.applied_at, entry.stamp if entry else 0)
+        if self._write_keys(max(applied_at, REVISED_SEED_TIME)):
+            self._write_receipt(receipt)
+
+    def _write_keys(self, until: UnixMicros) -> int:
+        """Makes the differing keys equal the file, except those written after `until`. Returns how many it changed."""
+        outdated = [key for key in self.differing if self._is_outdated(key, until)]
+        # Deletes come first, because they make room.
+        outdated.sort(key=lambda key: self._wanted(key) is not None)
+        changed = sum(self._write_key(key, until) for key in outdated)
+        self.compare(self._content)
+        return changed
+
+    def _is_outdated(self, key: bytes, until: UnixMicros) -> bool:
+        entry = self._store.get(key) or self._store.get_stored(key)
+        return (entry is None or entry.stamp <= until) and self._differs(key)
+
+    def _write_key(self, key: bytes, until: UnixMicros) -> bool:
+        """Returns whether it has changed the key. Keys are written one by one, so a full map takes those that fit."""
+
+        def is_still_outdated(_: Entry | None) -> bool:
+            return self._is_outdated(key, until)
+
+        try:
+            if seed := self._wanted(key):
+                self._store.write(key, seed.value or b"", seed.attributes, is_still_outdated, by_client=False)
+            else:
+                self._store.delete([key], is_still_outdated, by_client=False)
+        except ConditionFailed:  # a client has just written the key
+            return False
+        except StoreFull:
+            self.refused.add(key)
+            return False
+        return True
+
+    def _write_receipt(self, receipt: Receipt) -> None:
+        with self._store.lock:
+            self._store.write_internal(self._receipt_key, receipt.encode(), attributes=b"")
+            self._store.outbox.add(self._receipt_key)

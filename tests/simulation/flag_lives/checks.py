@@ -1,0 +1,86 @@
+"""What must hold for the flags. `Checks` knows the operator's orders and `put`s, and no rule of the product.
+
+The cluster is *quiet* once its rollout and its Jobs have ended, and each mount has had its time.
+"""
+
+from collections import Counter
+from typing import NamedTuple
+
+from tests.simulation.lives.checks import Violation
+
+AT_ONCE_SECONDS = 1
+"""Pods that apply the same file within this time haven't heard of each other, and count once."""
+
+
+class _Put(NamedTuple):
+    value: str
+    earlier_files: set
+    """The files that were ordered before the `put`, since the cluster was quiet, and the file that it had then."""
+
+
+def name_of(file):
+    return file["flags/file"]
+
+
+def flags_of(sidecar):
+    keys = sorted(sidecar.store.flags.keys)
+    return {key.decode(): entry.value.decode() for key in keys if (entry := sidecar.store.get(key))}
+
+
+class Checks:
+    """Raises `Violation`."""
+
+    def __init__(self, timeline, file):
+        self._timeline = timeline
+        self._quiet_file = file
+        self._orders = []
+        """The ordered files, since the cluster was quiet."""
+        self._applications = Counter()
+        """How often each file was applied, since the cluster was quiet."""
+        self._last_application = None, 0
+        self._puts = {}
+        self._awaited = None
+        """The file with which the next pod that mounts it must start."""
+
+    def on_order(self, file, is_release):
+        """A release has a new file, or one that was rolled back. Its application may need the file's flags."""
+        self._awaited = file if is_release and not self._orders else None
+        self._orders.append(file)
+
+    def on_put(self, key, value):
+        self._puts[key] = _Put(value, {*map(name_of, (self._quiet_file, *self._orders))})
+
+    def on_application(self, sidecar):
+        """A file is applied at most once for each order."""
+        name, now = name_of(flags_of(sidecar)), self._timeline.now
+        (last_name, last_time), self._last_application = self._last_application, (name, now)
+        if name != last_name or now - last_time > AT_ONCE_SECONDS:
+            self._applications[name] += 1
+        if self._applications[name] > [*map(name_of, self._orders)].count(name):
+            raise Violation("unordered file", f"{sidecar} applies {name}, and nobody has ordered that")
+
+    def on_start(self, sidecar, file):
+        """A release starts with its flags. Call this when a sidecar turns ready."""
+        if file == self._awaited and name_of(flags_of(sidecar)) != name_of(file):
+            raise Violation("start without flags", f"{sidecar} starts without the flags of {name_of(file)}")
+
+    def on_quiet(self, sidecars):
+        """The keys equal the last ordered file, except for later `put`s."""
+        file = self._orders[-1] if self._orders else self._quiet_file
+        flags = flags_of(sidecars[0])
+        for sidecar in sidecars:
+            if flags_of(sidecar) != flags:
+                raise Violation("wrong flags", f"{sidecar} differs from {sidecars[0]}")
+        for key in sorted({*file, *flags, *self._puts}):
+            if flags.get(key) not in (allowed := self._allowed_values(key, file)):
+                raise Violation("wrong flags", f"{key} is {flags.get(key)}, and not one of {allowed}")
+        self._quiet_file, self._orders, self._applications, self._awaited = file, [], Counter(), None
+        kept = {key: put for key, put in self._puts.items() if flags.get(key) == put.value}
+        self._puts = {key: _Put(put.value, {name_of(file)}) for key, put in kept.items()}
+
+    def _allowed_values(self, key, file):
+        put = self._puts.get(key)
+        if not put or name_of(file) not in put.earlier_files:
+            return [file.get(key)]
+        # An order takes its time, so it may undo a `put` that follows it. And a quick rollback may reach no pod.
+        return [put.value, file.get(key)] if self._orders else [put.value]
