@@ -251,3 +251,13 @@ groups:
             keep failing with the outcome {{ $labels.outcome }}
           description: Clients get errors for locks, conditional writes, collections, transactions or scripts.
           runbook_url: docs/runbook.md#gossipcaratomiccommandsfailing
+      - alert: GossipcarSeedFileUnapplied
+        # The wait lets the repair of a broken file arrive, and a slow rollout with generated ConfigMaps end.
+        expr: gossipcar_seed_file_unapplied == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The managed keys don't follow the seed file of {{ $labels.instance }}"
+          description: Flags may differ from git. If the file is broken or missing, no new pod can start.
+          runbook_url: docs/runbook.md#gossipcarseedfileunapplied

@@ -34,6 +34,9 @@ cachePrefixes: []
 # A JSON file in your chart with the map's initial values, such as flags.json. Include `gossipcar.seedConfigMap` once.
 seedFile: ""
 
+# Text that goes before each key of the seed file, such as "flags/" for a file such as {"beta": true}.
+seedPrefix: ""
+
 # Prefixes whose keys follow the seed file, each in quotes: ["flags/"]. When the file changes, the nodes write its keys
 # under these, and delete the others. `gossipcar.seedHook` then renders nothing.
 managedPrefixes: []

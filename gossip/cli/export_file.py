@@ -53,9 +53,16 @@ def end_line(keys: int) -> bytes:
 
 
 def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
-    """Yields an export file's lines, one per key, in batches. Raises OSError or DamagedFile, possibly midway."""
+    """Reads an export file's header, and returns its lines, one per key, in batches.
+
+    Raises OSError or DamagedFile, and so does the iterator.
+    """
     lines = read_lines(file)
-    number = _read_header(lines)
+    return _read_records(lines, _read_header(lines))
+
+
+def _read_records(lines: Iterator[tuple[int, bytes]], number: int) -> Iterator[Batch]:
+    """Yields the batches that follow the header at line `number`."""
     records = 0
     end: Mapping[str, Any] | None = None
 

@@ -1,13 +1,14 @@
 """`import --check FILE`: reads a file with a node's own parsers, and with the limits that the environment sets."""
 
 import os
+from argparse import Namespace
 from collections.abc import Iterable, Sequence
 
 from gossip.cli import DONE, FAILED, NEGATIVE, WrongUsage, fail, warn, write_line
-from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, read_batches
+from gossip.cli.export_file import Batch, DamagedFile
 from gossip.cli.progress import count_keys
-from gossip.cli.seed_file import check_prefixes, read_seed_file
-from gossip.cli.transfer import input_name, open_input
+from gossip.cli.seed_file import SeedSource, check_keys, read_seed_file
+from gossip.cli.transfer import input_name, open_input, refuse_seed_prefix
 from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
@@ -18,20 +19,21 @@ from gossip.store.layer import store_limits
 from gossip.store.store import Store
 
 
-def run_file_check(path: str, pruned: Sequence[str]) -> int:
+def run_file_check(args: Namespace) -> int:
     """Prints what the file is, or its first error, and returns the exit status. Raises WrongUsage.
 
-    `pruned` are the prefixes of `--prune`. They default to MANAGED_PREFIXES.
+    `--prune` defaults to MANAGED_PREFIXES, and for a seed file, `--seed-prefix` defaults to SEED_PREFIX.
     """
-    name = input_name(path)
+    name = input_name(args.file)
     try:
-        settings = load_settings({}, os.environ)
-        store, prefixes = Store(0, limits=store_limits(settings)), pruned or settings.managed_prefixes
-        with open_input(path) as file:
-            try:
-                verdict = f"a valid export with {count_keys(_check_export(read_batches(file), store))}"
-            except MayBeSeedFile as found:
-                verdict = f"a valid seed file with {count_keys(_check_seeds(found, settings, name, prefixes))}"
+        settings = load_settings({"seed_prefix": args.seed_prefix}, os.environ)
+        store, prefixes = Store(0, limits=store_limits(settings)), args.prune or settings.managed_prefixes
+        with open_input(args.file, bool(settings.seed_prefix)) as content:
+            if isinstance(content, SeedSource):
+                verdict = f"a valid seed file with {count_keys(_check_seeds(content, settings, name, prefixes))}"
+            else:
+                refuse_seed_prefix(args)
+                verdict = f"a valid export with {count_keys(_check_export(content, store))}"
     except SettingError as error:
         raise WrongUsage(str(error)) from None
     except OSError as error:
@@ -49,10 +51,10 @@ def _check_export(batches: Iterable[Batch], store: Store) -> int:
     return sum(len(parse_records(store, lambda _: VOLATILE_LRU, lines, first)) for first, lines in batches)
 
 
-def _check_seeds(file: MayBeSeedFile, settings: Settings, name: str, prefixes: Sequence[str]) -> int:
+def _check_seeds(source: SeedSource, settings: Settings, name: str, prefixes: Sequence[str]) -> int:
     """Returns the number of keys. Raises DamagedFile or StoreFull."""
-    items = read_seed_file(file, settings, lambda text: warn(f"{name}: {text}"))
-    check_prefixes(items, prefixes)
+    items = read_seed_file(source, settings, lambda text: warn(f"{name}: {text}"))
+    check_keys(items, prefixes, settings.seed_prefix, exists=lambda _: False)
     for prefix in prefixes:
         if not any(key.startswith(prefix.encode()) for key in items):
             warn(f"{name}: no key begins with {prefix!r}, so the file would delete all such keys")

@@ -133,7 +133,7 @@ def _run(argv: Sequence[str]) -> int:
         if args.command == "import" and args.check:
             from gossip.cli.file_check import run_file_check
 
-            return run_file_check(args.file, args.prune)
+            return run_file_check(args)
         return int(args.execute(args))
     except WrongUsage as error:
         return fail(without_passwords(str(error), argv), WRONG_USAGE)

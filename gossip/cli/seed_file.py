@@ -3,10 +3,11 @@
 import base64
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from argparse import ArgumentTypeError
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.cli.export_file import Batch, DamagedFile, MayBeSeedFile, in_batches
+from gossip.cli.export_file import Batch, DamagedFile, in_batches
 from gossip.parsing.units import to_bytes
 
 if TYPE_CHECKING:
@@ -16,9 +17,28 @@ if TYPE_CHECKING:
 Seeds = Mapping[bytes, "Item"]
 
 
-def settings_of(stats: Mapping[str, str]) -> "Settings":
-    """Returns settings with the limits of the node that has these statistics."""
+class SeedSource(NamedTuple):
+    """The input of `import`, if that is no export."""
+
+    content: str | Iterable[bytes]
+    """A folder's path, or a file's lines."""
+    refusal: str
+    """The start of the error for an unusable input."""
+
+
+def seed_prefix(argument: str) -> str:
+    """Returns a valid argument of `--seed-prefix`, by the rules of SEED_PREFIX."""
     # Imported here, so that the other commands start quickly.
+    from gossip.config.settings import SettingError, load_settings
+
+    try:
+        return load_settings({"seed_prefix": argument}, {}).seed_prefix
+    except SettingError as error:
+        raise ArgumentTypeError(str(error).removeprefix("--seed-prefix ")) from None
+
+
+def settings_of(stats: Mapping[str, str], prefix: str) -> "Settings":
+    """Returns settings with this SEED_PREFIX, and with the limits of the node that has these statistics."""
     from dataclasses import replace
 
     from gossip.config.settings import load_settings
@@ -27,13 +47,14 @@ def settings_of(stats: Mapping[str, str]) -> "Settings":
     store_size = re.search("MAX_STORE_BYTES:([^,]+)", stats.get("sharedSettings", ""))
     return replace(
         defaults,
+        seed_prefix=prefix,
         max_store_bytes=to_bytes(store_size[1]) if store_size else defaults.max_store_bytes,
         max_value_bytes=int(stats.get("maxValueBytes", defaults.max_value_bytes)),
     )
 
 
-def read_seed_file(file: MayBeSeedFile, settings: "Settings", warn: Callable[[str], None]) -> Seeds:
-    """Returns a seed file's items by key. Raises OSError or DamagedFile.
+def read_seed_file(source: SeedSource, settings: "Settings", warn: Callable[[str], None]) -> Seeds:
+    """Returns the items by key. Raises OSError or DamagedFile.
 
     `warn` gets each problem that doesn't prevent the import.
     """
@@ -41,19 +62,19 @@ def read_seed_file(file: MayBeSeedFile, settings: "Settings", warn: Callable[[st
     from gossip.seeds.reader import read_seeds
 
     try:
-        items, problems = read_seeds(file.lines, settings)
+        items, problems = read_seeds(source.content, settings)
     except InvalidInput as error:
-        raise DamagedFile(f"{file}, and cannot be used as a seed file: {error}") from None
+        raise DamagedFile(f"{source.refusal}: {error}") from None
     for problem in problems:
         warn(problem)
     return items
 
 
-def check_prefixes(seeds: Seeds, prefixes: Sequence[str], exists: Callable[[bytes], object] = lambda _: False) -> None:
-    """Raises DamagedFile if the keys seem to lack one of the prefixes. `exists` says whether the map has a key."""
-    from gossip.seeds.lost_prefix import explain_lost_prefix
+def check_keys(seeds: Seeds, pruned: Sequence[str], prefix: str, exists: Callable[[bytes], object]) -> None:
+    """Raises DamagedFile if pruning would delete keys by mistake. `exists` says whether the map has a key."""
+    from gossip.seeds.guard import explain_wrong_keys
 
-    if problem := explain_lost_prefix(seeds, [prefix.encode() for prefix in prefixes], exists):
+    if problem := explain_wrong_keys(seeds, [each.encode() for each in pruned], prefix, exists):
         raise DamagedFile(f"it would delete all keys under a prefix, because {problem}")
 
 

@@ -4,7 +4,6 @@
 the same `Import`.
 """
 
-import io
 import os
 import tempfile
 from argparse import ArgumentParser, Namespace
@@ -16,9 +15,10 @@ from typing import BinaryIO
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
 from gossip.cli.client_commands import TOO_FEW_PEERS, NewParser, client_parser, duration, peer_count, utf8
 from gossip.cli.export_file import HEADER, Batch, DamagedFile, MayBeSeedFile, end_line, read_batches
+from gossip.cli.managed_keys import ManagedRecords
 from gossip.cli.progress import count_keys, progress
 from gossip.cli.prune import KeptKeys, list_keys, prune_prefix
-from gossip.cli.seed_file import check_prefixes, read_seed_file, settings_of, to_batches
+from gossip.cli.seed_file import SeedSource, check_keys, read_seed_file, seed_prefix, settings_of, to_batches
 from gossip.cli.source_argument import without_passwords
 from gossip.client import Client, NotConfirmed, NotReachable, RequestRefused
 from gossip.client.reasons import INVALID_LINE, OLDER_NODE
@@ -158,9 +158,16 @@ def declare_import(new_parser: NewParser) -> None:
         help="once the whole file is written, delete the keys with this prefix that it lacks; can be repeated",
     )
     command.add_argument(
+        "--seed-prefix",
+        metavar="PREFIX",
+        type=seed_prefix,
+        help="put this text before each key of a seed file, which may then also be a folder with one file for each key",
+    )
+    command.add_argument(
         "--skip-existing",
         action="store_true",
-        help="skip each key that a client has written, or that was deleted and still has its tombstone",
+        help="skip each key that a client has written, or that was deleted and still has its tombstone; of an export "
+        "or Redis, also the keys under the node's MANAGED_PREFIXES",
     )
     command.add_argument(
         "--wait", metavar="N|majority|all", type=peer_count, default="all", help="peers to wait for, all by default"
@@ -181,9 +188,27 @@ def input_name(path: str) -> str:
     return "standard input" if path == STANDARD_STREAM else path
 
 
-def open_input(path: str) -> io.BufferedReader:
-    """Opens the file of `import`. Raises OSError."""
-    return open(0, "rb", closefd=False) if path == STANDARD_STREAM else open(path, "rb")
+@contextmanager
+def open_input(path: str, has_seed_prefix: bool) -> Iterator[Iterator[Batch] | SeedSource]:
+    """Yields the batches of an export, or else the seeds' source. Raises OSError, DamagedFile or WrongUsage."""
+    if path != STANDARD_STREAM and os.path.isdir(path):
+        if not has_seed_prefix:
+            raise WrongUsage(f"{path} is a folder; name one file in it, or if each file is a key, add --seed-prefix")
+        yield SeedSource(path, "cannot be used as a seed folder")
+        return
+    with open(0, "rb", closefd=False) if path == STANDARD_STREAM else open(path, "rb") as file:
+        content: Iterator[Batch] | SeedSource
+        try:
+            content = read_batches(file)
+        except MayBeSeedFile as found:
+            content = SeedSource(found.lines, f"{found}, and cannot be used as a seed file")
+        yield content
+
+
+def refuse_seed_prefix(args: Namespace) -> None:
+    """Raises WrongUsage if there is a `--seed-prefix`. Call this for an export or a Redis server."""
+    if args.seed_prefix:
+        raise WrongUsage("only a seed file or folder takes --seed-prefix; an export or Redis has whole keys")
 
 
 def _run_import(client: Client, args: Namespace) -> int:
@@ -191,8 +216,12 @@ def _run_import(client: Client, args: Namespace) -> int:
     job, kept = Import(client, args), KeptKeys(args.prune)
     try:
         verb = "read" if args.skip_existing else "imported"
-        with open_input(args.file) as file, progress(verb) as report:
-            for batch in job.read(file, name, args.prune):
+        with open_input(args.file, bool(args.seed_prefix)) as content, progress(verb) as report:
+            if isinstance(content, SeedSource):
+                content = job.read_seeds(content, name, args.seed_prefix or "", args.prune)
+            else:
+                refuse_seed_prefix(args)
+            for batch in content:
                 job.send(batch)
                 kept.add(batch)
                 report(job.sent)
@@ -227,22 +256,20 @@ class Import:
         """Whether enough peers have acked each batch of imported keys so far."""
         self._is_seed_file = False
         self._stats = stats = client.stats()
+        self._managed = ManagedRecords(stats, skips=args.skip_existing)
         self._evictions_before = int(stats.get("nEvictions", 0))
         self._keys_before = int(stats.get("entries", 0))
 
-    def read(self, file: io.BufferedReader, name: str, pruned: Sequence[str]) -> Iterator[Batch]:
-        """Yields the batches of an export or a seed file. Raises OSError or DamagedFile.
+    def read_seeds(self, source: SeedSource, name: str, prefix: str, pruned: Sequence[str]) -> Iterator[Batch]:
+        """Returns the batches of a seed file or folder. Raises OSError or DamagedFile.
 
-        `name` is for warnings, and `pruned` has the prefixes of `--prune`.
+        `name` is for warnings, `prefix` is that of `--seed-prefix`, and `pruned` has those of `--prune`.
         """
-        try:
-            yield from read_batches(file)
-        except MayBeSeedFile as found:
-            self._is_seed_file = True
-            seeds = read_seed_file(found, settings_of(self._stats), lambda problem: warn(f"{name}: {problem}"))
-            live_keys = cache(lambda: {key.encode() for prefix in pruned for key in list_keys(self._client, prefix)})
-            check_prefixes(seeds, pruned, lambda key: key in live_keys())
-            yield from to_batches(seeds)
+        self._is_seed_file = True
+        seeds = read_seed_file(source, settings_of(self._stats, prefix), lambda problem: warn(f"{name}: {problem}"))
+        live_keys = cache(lambda: {key.encode() for each in pruned for key in list_keys(self._client, each)})
+        check_keys(seeds, pruned, prefix, lambda key: key in live_keys())
+        return to_batches(seeds)
 
     def send(self, batch: Batch) -> None:
         """Writes a batch of keys to the node, and waits for the node's peers to ack it.
@@ -250,6 +277,8 @@ class Import:
         Once a batch has got too few acks, later batches don't wait for acks, so a hung peer costs only one timeout.
         """
         self._first_line = batch.first_line
+        if not self._is_seed_file:
+            batch = self._managed.screen(batch)
         with _explaining_old_nodes():
             result = self._client.import_records(
                 batch.lines,
@@ -266,6 +295,8 @@ class Import:
     def prune(self, keys: Sequence[str]) -> None:
         """Deletes keys, and waits for acks as `send` does."""
         self._pruned = 0
+        if not self._is_seed_file:
+            keys = self._managed.screen_pruned(keys)
         for start in range(0, len(keys), _PRUNED_AT_ONCE):
             batch = keys[start : start + _PRUNED_AT_ONCE]
             wait, seconds = (self._wait, self._ack_seconds) if self._is_acked else (None, None)
@@ -282,8 +313,8 @@ class Import:
 
     @property
     def sent(self) -> int:
-        """Number of records that the node has answered for."""
-        return self._imported + self._expired + self._existing
+        """Number of records that were imported or skipped."""
+        return self._imported + self._expired + self._existing + self._managed.skipped
 
     @property
     def so_far(self) -> str:
@@ -299,11 +330,13 @@ class Import:
         existing = f"; {self._existing:,} existed or had been deleted" if self._existing else ""
         expired = f"; {self._expired:,} had expired" if self._expired else ""
         pruned = "" if self._pruned is None else f"; pruned {count_keys(self._pruned)}"
-        return f"imported {count_keys(self._imported)}{existing}{expired}{pruned}"
+        skipped = self._managed.skipped
+        managed = f"; left {count_keys(skipped)} under MANAGED_PREFIXES alone" if skipped else ""
+        return f"imported {count_keys(self._imported)}{existing}{expired}{pruned}{managed}"
 
     def check_outcome(self) -> int:
         """Returns the exit status of a complete import. Prints an error if keys lack acks, or were evicted, and a
-        warning if the map may have keys that the source lacks."""
+        warning if the map may have keys that the source lacks, or if managed keys were overridden."""
         status = DONE
         expects_keys = self._skips_existing or self._is_seed_file or self._pruned is not None
         if self._keys_before and self._imported and not expects_keys:
@@ -312,6 +345,8 @@ class Import:
                 "sessions that have ended at the source are still valid. It also replaces newer values, unless you "
                 "give --skip-existing. See docs/use/moving-from-redis.md#copy-the-keys-and-switch"
             )
+        if self._managed.warning:
+            warn(self._managed.warning)
         if not self._is_acked:
             advice = "keep this node running until `peers` shows them as in sync (inSync)"
             status = fail(f"too few peers acked the keys in time; {advice}", NEGATIVE)

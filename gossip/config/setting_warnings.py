@@ -19,7 +19,7 @@ UNKNOWN_CHART_VALUES = "UNKNOWN_CHART_VALUES"
 
 CHART_VALUES = (
     "image", "serviceName", "readyService", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile",
-    "managedPrefixes", "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl",
+    "seedPrefix", "managedPrefixes", "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl",
     "disabledAlerts", "env", "volumeMounts", "resources", "securityContext",
 )  # fmt: skip
 
@@ -82,8 +82,9 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
         mistakes.append(f"GOSSIP_INTERVAL is {interval:g} seconds; for milliseconds, write {interval:g}ms")
     if settings.ready_dns_name and not settings.is_strict:
         mistakes.append("READY_DNS_NAME has no effect, so a rollout can lose the map: set BOOTSTRAP_POLICY=strict")
-    if settings.managed_prefixes and not settings.seed_file:
-        mistakes.append("MANAGED_PREFIXES has no effect without a file: set SEED_FILE, or the chart's seedFile")
+    for name, value in (("SEED_PREFIX", settings.seed_prefix), ("MANAGED_PREFIXES", settings.managed_prefixes)):
+        if value and not settings.seed_file:
+            mistakes.append(f"{name} has no effect without a file: set SEED_FILE, or the chart's seedFile")
     mistakes += map(_explain_chart_value, filter(None, environ.get(UNKNOWN_CHART_VALUES, "").split(",")))
     mistakes += [*_find_unexpanded(settings), *_find_confused_addresses(settings), *find_unlikely_prefixes(settings)]
     risks = open_peer_port_warning(settings), _tls_mode_warning(settings), _open_client_port_warning(settings)
@@ -92,6 +93,9 @@ def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> lis
 
 def _explain_chart_value(name: str) -> str:
     """Returns the warning about a value that the Helm chart doesn't know, with the likely spelling."""
+    if name in CHART_VALUES:
+        advice = "update the library chart: see docs/install/helm.md#update-the-library-chart"
+        return f"the Helm chart ignores the value gossipcar.{name}, because it is older than this image; {advice}"
     candidates = {fold(setting): f"env.{setting}" for setting in _NAMES} | {fold(each): each for each in CHART_VALUES}
     candidates |= {"maxmemory": "mapSize", "maxstorebytes": "mapSize", "imagepullpolicy": "image.pullPolicy"}
     meant = most_similar(fold(name), candidates, cutoff=0.8)

@@ -184,6 +184,13 @@ def _parse_prefixes(text: str) -> tuple[str, ...]:
     return tuple(map(_check_prefix, sorted(prefixes)))
 
 
+def _parse_one_prefix(text: str) -> str:
+    first, *others = _parse_prefixes(text) or [""]
+    if others:
+        raise _Mistake("give only one prefix, such as flags/")
+    return first
+
+
 def _check_prefix(prefix: str) -> str:
     if not prefix.isprintable() or _split_list(prefix) != [prefix] or prefix.startswith("["):
         raise ValueError(prefix)
@@ -227,6 +234,7 @@ _ORIGINS = ValueType("origins", "origins such as https://app.example:8443, separ
 _PEERS = ValueType("addresses", "host:port or host, separated by commas, IPv6 in brackets", _parse_peers)
 _CACHE_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as db1:,cache/", _parse_prefixes)
 _MANAGED_PREFIXES = ValueType("prefixes", "key prefixes, separated by commas, such as flags/,config/", _parse_prefixes)
+_SEED_PREFIX = ValueType("prefix", "one key prefix, such as flags/", _parse_one_prefix)
 _DNS_NAME = ValueType("DNS name", "one DNS name without port; IP addresses belong in PEERS", _parse_dns_name)
 _IP = ValueType("address", "one IP address", lambda text: _to_ip(text) if text else "")
 _PEER_COUNT = ValueType("peers", "a number of peers, majority or all", _parse_peer_count)
@@ -376,6 +384,8 @@ class Settings:
     max_clock_skew: float = _setting("60", _duration_type(0.1, 86400),
         "Maximum clock skew: how far an entry's timestamp may be ahead of this node's clock")
     seed_file: str = _setting("", _FILE, "JSON file of initial values, for keys that no client has written")
+    seed_prefix: str = _setting("", _SEED_PREFIX,
+        "Text that goes before each key of SEED_FILE, which may then also be a folder with one file for each key")
     managed_prefixes: tuple[str, ...] = _setting("", _MANAGED_PREFIXES,
         "Keys that follow SEED_FILE: they become equal to it when it changes, so those that it lacks are deleted")
     tombstone_ttl: float = _setting("86400", _duration_type(10, 31_536_000),

@@ -15,7 +15,7 @@ from typing import Any, TypeGuard
 
 from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.input.text import ONE_OBJECT, explain_json_error
-from gossip.input.validation import check_content_type, refuse_marker, to_key
+from gossip.input.validation import check_content_type, check_value_size, refuse_marker, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.net.blocking import about_to_block
 from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
@@ -239,9 +239,7 @@ def parse_item(
     if (item.get("value") is None) == (item.get("base64") is None):
         raise InvalidInput(f"the value of {key[:100]!r} must be an object such as {_ITEM}")
     value = _parse_base64(key, item["base64"]) if item.get("value") is None else _parse_text(key, item["value"])
-    if len(value) > max_value_bytes:
-        size = f"{len(value)} bytes (limit {max_value_bytes})"
-        raise InputTooLarge(f"the value of {key!r} is too long: {size}; write a shorter one, or raise MAX_VALUE_BYTES")
+    check_value_size(key, value, max_value_bytes)
     ttl, content_type = item.get("ttl"), item.get("contentType")
     if content_type is None:
         content_type = ""

@@ -1,8 +1,8 @@
-"""Checks the key and the content type of a value that is about to be written."""
+"""Checks the key, the size and the content type of a value that is about to be written."""
 
 import re
 
-from gossip.input.errors import InvalidInput
+from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
 from gossip.store.entries.entry import MAX_KEY_BYTES, MAX_TYPE_BYTES
 from gossip.store.entries.value_types import TYPES_BY_CONTENT_TYPE
@@ -26,6 +26,13 @@ def to_key(name: str) -> bytes:
     except InvalidKey as error:
         raise InvalidInput(KEY_PROBLEMS[error.problem]) from None
     return key
+
+
+def check_value_size(key: str, value: bytes, max_value_bytes: int) -> None:
+    """Raises InputTooLarge if a value exceeds MAX_VALUE_BYTES."""
+    if len(value) > max_value_bytes:
+        size = f"{len(value)} bytes (limit {max_value_bytes})"
+        raise InputTooLarge(f"the value of {key!r} is too long: {size}; write a shorter one, or raise MAX_VALUE_BYTES")
 
 
 def check_content_type(content_type: bytes) -> None:

@@ -8,7 +8,7 @@ from functools import partial
 from gossip.clock import MonotonicSeconds
 from gossip.context import Context
 from gossip.parsing.address import Address
-from gossip.seeds.managed import DIGEST_STATISTIC, ManagedKeys
+from gossip.seeds.managed import DIGEST_STATISTIC, UNVERIFIED_STATISTIC, ManagedKeys
 from gossip.seeds.receipts import GONE_SECONDS, Digests
 from gossip.sync.pauses import PauseDetector
 from gossip.sync.peers.peer_client import PeerClient
@@ -72,11 +72,10 @@ class SeedFollower(Daemon):
         self._managed = managed
         self._pauses = pauses
         self._reads = reads
+        self._peers = client.peers
+        self._ask_stats = partial(client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id)
         self._new_search = partial(
-            FileSearch,
-            running_peers=lambda: client.peers.view().running.values(),
-            ask_stats=partial(client.ask_stats_at, cluster=context.settings.cluster_name, node_id=context.node_id),
-            now=pauses.running_time,
+            FileSearch, running_peers=self._running_peers, ask_stats=self._ask_stats, now=pauses.running_time
         )
         self._searches: dict[Digests, FileSearch] = {}
 
@@ -95,5 +94,18 @@ class SeedFollower(Daemon):
         self._pauses.check()  # during a pause, another node may have applied the file, and clients have written
         if self._reads.is_open:
             self._managed.follow(gone)
+            self._managed.verify(self._was_unmanaged)
         else:
             self._managed.compare()
+
+    def _running_peers(self) -> Iterable[Address]:
+        return self._peers.view().running.values()
+
+    def _was_unmanaged(self) -> bool:
+        """Returns whether the map comes from peers without managed keys, and from no others. Blocks."""
+        has_unmanaged_peer = False
+        for stats in map(self._ask_stats, self._running_peers()):
+            if stats is None or (DIGEST_STATISTIC in stats and UNVERIFIED_STATISTIC not in stats):
+                return False
+            has_unmanaged_peer |= DIGEST_STATISTIC not in stats
+        return has_unmanaged_peer

@@ -26,7 +26,7 @@ class SeedLayer:
         self._file = MountedFile(store, settings, self._seeds)
         self._names = KeyNames(store, self._pod_of)
         self._drift = SeedDrift(store, settings, self._file, self._names)
-        self.managed = ManagedKeys(store, settings, self._file, context.ignored_input)
+        self.managed = ManagedKeys(context, store, self._file)
         self.follower = SeedFollower(context, self.managed, sync.client, sync.pauses, sync.bootstrap.reads)
         sync.bootstrap.call_when_copied(self._apply)
 
@@ -58,7 +58,8 @@ class SeedLayer:
 
     def warnings(self) -> list[str]:
         """Returns a sentence for each current problem."""
-        return [*filter(None, (self._file.error, self.managed.warning, self._drift.warning))]
+        managed = self.managed
+        return [*filter(None, (self._file.error, managed.warning, managed.unverified_warning, self._drift.warning))]
 
     def notes(self) -> list[str]:
         """Returns the remarks that are no problems, or not yet."""

@@ -1,15 +1,17 @@
 """Has each of MANAGED_PREFIXES follow SEED_FILE, unless the file is unusable, and reports the outcome."""
 
 import logging
+import os
+import shlex
 import threading
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from gossip.config.settings import Settings
-from gossip.observability.ignored_input import IgnoredInput
+from gossip.clock import MonotonicSeconds
+from gossip.context import Context
+from gossip.seeds.guard import explain_wrong_keys
 from gossip.seeds.key_names import KeyNames, format_time, name_keys
-from gossip.seeds.lost_prefix import explain_lost_prefix
 from gossip.seeds.mounted import Content, MountedFile
 from gossip.seeds.prefix import ManagedPrefix
 from gossip.seeds.receipts import Digests, Receipt
@@ -19,27 +21,41 @@ from gossip.store.store import Store
 DIGEST_STATISTIC = "seedDigest"
 """The statistic in which a node tells its peers the digest of its file."""
 
+UNVERIFIED_STATISTIC = "seedUnverified"
+"""The statistic of a node that doesn't know whether a pod followed the file when the keys were changed by hand."""
+
+PREVAIL_SECONDS = 300
+"""Another file that stays applied for longer is a problem. A mount's lag and most rollouts are shorter."""
+
 log = logging.getLogger("gossipcar.node")
 
 
 class ManagedKeys:
     """A node's managed prefixes, if it has any. Safe to use from any thread."""
 
-    def __init__(self, store: Store, settings: Settings, file: MountedFile, ignored_input: IgnoredInput) -> None:
+    def __init__(self, context: Context, store: Store, file: MountedFile) -> None:
         """Call this while the store is empty."""
+        self._settings = settings = context.settings
         prefixes = [prefix.encode() for prefix in settings.managed_prefixes] if settings.seed_file else []
         outermost = [prefix for prefix in prefixes if sum(map(prefix.startswith, prefixes)) == 1]
         self._prefixes = [ManagedPrefix(store, prefix, settings.my_pod_name) for prefix in outermost]
         self._store = store
         self._file = file
+        self._now = context.now
+        self._ignored_input = context.ignored_input
         self._lock = threading.Lock()
-        self.warning = ""
-        """A sentence that says why keys don't follow a file that can be read; or empty."""
         if self._prefixes:
             file.reread()
-        self._ignored_input = ignored_input
         self._noted = file.content
         """The latest content whose problems were noted. Those of the first one were noted at the node's start."""
+        self._waiting: tuple[str, MonotonicSeconds] = "", 0.0
+        """The digest of this node's file while another one is applied, and since when that is so."""
+        self._unverified: set[bytes] | None = None
+        """The keys that were changed by hand while no pod followed the file; None until `verify`."""
+        self.warning = ""
+        """A sentence that says why keys don't follow a file that can be read; or empty."""
+        self.unverified_warning = ""
+        """A sentence that names the keys of `_unverified`; or empty."""
 
     @property
     def is_on(self) -> bool:
@@ -47,9 +63,30 @@ class ManagedKeys:
         return bool(self._prefixes)
 
     @property
-    def stats(self) -> dict[str, str]:
+    def is_unapplied(self) -> bool:
+        """Whether the keys don't follow the file, for another reason than a write by hand or a short wait."""
+        return self.is_on and bool(self._file.error or self.warning)
+
+    @property
+    def peer_stats(self) -> dict[str, str]:
         """The statistics that peers ask for."""
-        return {DIGEST_STATISTIC: self._file.content.digest} if self.is_on else {}
+        if not self.is_on:
+            return {}
+        is_verified = self._unverified is not None and not self._unverified
+        return {DIGEST_STATISTIC: self._file.content.digest, **({} if is_verified else {UNVERIFIED_STATISTIC: "yes"})}
+
+    @property
+    def client_stats(self) -> dict[str, str]:
+        """The statistics by which `import` leaves the managed keys alone, or says how to restore them."""
+        prefixes = ",".join(each.prefix.decode() for each in self._prefixes)
+        return {"managedPrefixes": prefixes, "seedImport": self._import_command()} if self.is_on else {}
+
+    def _import_command(self) -> str:
+        """Returns the command that gives the managed keys the file's values, if it runs beside this node."""
+        settings = self._settings
+        options = [f"--seed-prefix={settings.seed_prefix}"] if settings.seed_prefix else []
+        options += [f"--prune={each.prefix.decode()}" for each in self._prefixes]
+        return shlex.join(["gossipcar", "import", os.path.abspath(settings.seed_file), *options])
 
     def applied_prefixes(self) -> tuple[bytes, ...]:
         """Returns the prefixes to which a file was applied. The seeds of another file don't belong there."""
@@ -76,11 +113,43 @@ class ManagedKeys:
                 with suppress(StoreDraining):
                     for each in self._prefixes:
                         each.follow(gone)
-                warning = self._explain_refusals()
+                warning = self._explain_refusals() or self._check_wait(content)
                 self._note_problems(content)
             if warning and warning != self.warning:
                 log.warning("managed keys don't follow SEED_FILE", extra={"problem": warning})
             self.warning = warning
+            self._update_unverified()
+
+    def verify(self, was_unmanaged: Callable[[], bool]) -> None:
+        """Finds the keys that were changed while no pod followed the file. Only the first call does so. Blocks.
+
+        After a rollback to a release without managed keys, the receipt outlasts an import of the old file. The node
+        only warns, because that looks like a `put` after which the only pod with managed keys has restarted.
+        """
+        if self._unverified is None:
+            with self._lock:
+                by_hand = self._by_hand()
+            self._unverified = by_hand if by_hand and was_unmanaged() else set()
+
+    def _by_hand(self) -> set[bytes]:
+        return {key for each in self._prefixes for key in each.by_hand}
+
+    def _update_unverified(self) -> None:
+        if not self._unverified:
+            return
+        self._unverified = self._unverified & self._by_hand()
+        had_warned, self.unverified_warning = bool(self.unverified_warning), self._explain_unverified(self._unverified)
+        if self.unverified_warning and not had_warned:
+            log.warning("managed keys differ from SEED_FILE", extra={"problem": self.unverified_warning})
+
+    def _explain_unverified(self, keys: set[bytes]) -> str:
+        if not keys:
+            return ""
+        return (
+            f"SEED_FILE differs from the map for {name_keys(keys)}, and no other pod managed these keys at this pod's "
+            f"start, as after a rollback; to restore the file's values, run `{self._import_command()}` in this "
+            "sidecar; to keep the map's values, put them into the file"
+        )
 
     def _compare(self) -> Content:
         self._file.reread()
@@ -98,7 +167,8 @@ class ManagedKeys:
     def _explain_mistake(self, content: Content) -> str:
         if all(each.receipt and each.receipt.digest == content.digest for each in self._prefixes):
             return ""
-        problem = explain_lost_prefix(content.seeds, [each.prefix for each in self._prefixes], self._store.get)
+        prefixes = [each.prefix for each in self._prefixes]
+        problem = explain_wrong_keys(content.seeds, prefixes, self._settings.seed_prefix, self._store.get)
         return problem and f"SEED_FILE is not applied, because {problem}"
 
     def _explain_refusals(self) -> str:
@@ -109,16 +179,29 @@ class ManagedKeys:
             "see docs/operate/sizing.md#make-room"
         )
 
+    def _check_wait(self, content: Content) -> str:
+        """Times this node's wait for its file to win. Returns a warning if that takes too long; else empty."""
+        receipts = ((each.prefix, each.receipt) for each in self._prefixes)
+        others = [(prefix, receipt) for prefix, receipt in receipts if receipt and receipt.digest != content.digest]
+        waiting = content.digest if others else ""
+        if waiting != self._waiting[0]:
+            self._waiting = waiting, self._now()
+        if not others or self._now() - self._waiting[1] <= PREVAIL_SECONDS:
+            return ""
+        prefix, receipt = others[0]
+        return (
+            f"for over five minutes, the keys under {prefix.decode()} have followed {self._describe_file(receipt)}; "
+            "finish the rollout, or give all workloads that manage this prefix the same file"
+        )
+
     def describe(self, names: KeyNames) -> str:
         """Returns which file is applied since when, and which keys were changed by hand; empty if none is applied."""
         prefixes_by_file: dict[str, list[str]] = defaultdict(list)
-        by_hand: set[bytes] = set()
         with self._lock:
+            by_hand = self._by_hand()
             for each in self._prefixes:
                 if receipt := each.receipt:
                     prefixes_by_file[self._describe_file(receipt)].append(each.prefix.decode())
-                    if receipt.digest == self._file.content.digest:
-                        by_hand |= each.differing - each.refused
         parts = [
             f"the keys under {' and '.join(prefixes)} follow {file}" for file, prefixes in prefixes_by_file.items()
         ]

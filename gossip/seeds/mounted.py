@@ -8,11 +8,11 @@ import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.config.settings import SettingError, Settings
 from gossip.keyspace.attributes import Item
+from gossip.seeds.folder import Version, folder_size, folder_version, version_of
 from gossip.seeds.reader import load_seed_file, to_entries
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
@@ -56,15 +56,7 @@ class Content:
         return hashed.hexdigest()[:32]
 
 
-class _Stat(NamedTuple):
-    """The attributes of a file that change with its content."""
-
-    inode: int
-    modified_at_ns: int
-    size: int
-
-
-_MISSING = _Stat(0, 0, -1)
+_MISSING = Version(0, 0)
 
 
 class MountedFile:
@@ -76,7 +68,7 @@ class MountedFile:
         self._settings = settings
         self._start_keys = seeds.keys()
         store.tombstones.set_seeded_keys(self._start_keys)
-        self._stat: _Stat | None = None
+        self._version: Version | None = None
         self._looked_at: UnixMicros = 0
         self._lock = threading.Lock()
         self.read_at: UnixMicros = store.clock.wall()
@@ -90,14 +82,15 @@ class MountedFile:
         """Reads the file if it has changed, and logs if it can't be used."""
         with self._lock:
             previous_look, self._looked_at = self._looked_at, self._store.clock.wall()
-            found = _stat_of(self._settings.seed_file)
-            if found is None or found == self._stat or (found is _MISSING and not self._settings.managed_prefixes):
+            found = _look_at(self._settings.seed_file)
+            if found is None or found == self._version or (found is _MISSING and not self._settings.managed_prefixes):
                 return
-            is_change, self._stat, self.read_at = self._stat is not None, found, self._store.clock.wall()
+            is_change, self._version, self.read_at = self._version is not None, found, self._store.clock.wall()
             # A file that is moved into place keeps its old time, although it has come since the previous look.
             written_at = min(max(found.modified_at_ns // 1000, previous_look), self.read_at)
-            self.is_too_large = is_change and found.size > MAX_REREAD_BYTES
-            if found.size <= MAX_REREAD_BYTES:
+            is_small = _size_of(self._settings.seed_file) <= MAX_REREAD_BYTES
+            self.is_too_large = is_change and not is_small
+            if is_small:
                 self.error = self._load(written_at, is_change)
             elif is_change:
                 self.error = _TOO_LARGE if self._settings.managed_prefixes else ""
@@ -123,10 +116,20 @@ class MountedFile:
         return ""
 
 
-def _stat_of(path: str) -> _Stat | None:
+def _look_at(path: str) -> Version | None:
     """Returns None for a file that is not regular, such as a pipe, which can be read only once."""
     try:
         status = os.stat(path)
     except OSError:
         return _MISSING
-    return _Stat(status.st_ino, status.st_mtime_ns, status.st_size) if stat.S_ISREG(status.st_mode) else None
+    if stat.S_ISDIR(status.st_mode):
+        return folder_version(path) or _MISSING
+    return version_of(status) if stat.S_ISREG(status.st_mode) else None
+
+
+def _size_of(path: str) -> int:
+    """Returns the bytes of a file or a seed folder; 0 if it can't be read, so that the reader says why."""
+    try:
+        return folder_size(path) if os.path.isdir(path) else os.path.getsize(path)
+    except OSError:
+        return 0

@@ -5,8 +5,8 @@ any other value for its JSON. An object is always an entry, so that a misspelled
 """
 
 import json
-import re
 from collections import Counter
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any
 
@@ -19,20 +19,13 @@ from gossip.input.json_input import (
     load_document,
     parse_entries,
 )
+from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
-from gossip.seeds.lost_prefix import explain_missing_flags
+from gossip.seeds.guard import explain_missing_flags
+from gossip.seeds.other_formats import explain_object, explain_text
 
-FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
-
-_FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
-"""Finds the first line that is neither blank nor a comment."""
-_OTHER_FORMATS = (
-    (re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)"), "YAML"),
-    (re.compile(rb"(export\s+)?[\w./-]+\s*=|\[[A-Za-z_][\w.-]*\]\s*$"), "a .env, TOML or properties file"),
-)
-"""Patterns for the first line of a file that is no JSON, and what each indicates."""
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False)
 
@@ -61,13 +54,23 @@ class _Object(dict[str, Any]):
         self.repeated = tuple(name for name, count in counts if count > 1)
 
 
-def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:
-    """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises InvalidInput."""
-    values = _parse_object(text, max_keys)
+def example_for(prefix: str) -> str:
+    """Returns the words that show the form of a seed file, for a node with this SEED_PREFIX."""
+    start = "" if prefix else "flags/"
+    return f'JSON such as {{"{start}a": "off", "{start}b": true, "{start}c": 20}}'
+
+
+def parse_seeds(text: bytes, prefix: str, max_keys: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:
+    """Parses a seed file in UTF-8. Returns the items by key, and a sentence for each problem. Raises InvalidInput.
+
+    `prefix` goes before each key.
+    """
+    example = example_for(prefix)
+    values = _parse_object(text, max_keys, example)
     del text  # a large file must not stay in memory beside its items
     are_strings = [*map(_says_string, values.values())]
     for key, value in values.items():
-        values[key] = _as_entry(key, value)
+        values[key] = _as_entry(key, value, values, example)
     try:
         items, problems = parse_entries(values, max_value_bytes, _refuse_ttl)
     except _HasTtl:
@@ -76,15 +79,20 @@ def parse_seeds(text: bytes, max_keys: int, max_value_bytes: int) -> tuple[dict[
         raise InvalidInput(f"values to start with cannot have a ttl; remove it from {key[:100]!r}") from None
     except InvalidExpiry as error:
         raise InvalidInput(error.problem) from None
+    if prefix:
+        items = {to_key(prefix + key.decode()): item for key, item in items.items()}
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
+    return items, [*problems, *explain_flags(items, prefix, are_strings)]
+
+
+def explain_flags(items: Mapping[bytes, Item], prefix: str, are_strings: Iterable[bool]) -> list[str]:
+    """Returns a sentence for each flag that seems mistaken. `are_strings` says which values were in quotes."""
     mistyped = (
         explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_string else "")
         for (key, item), is_string in zip(items.items(), are_strings, strict=True)
     )
-    if missing_flags := explain_missing_flags(items):
-        problems.append(missing_flags)
-    return items, [*problems, *islice(filter(None, mistyped), MAX_WARNINGS)]
+    return [*filter(None, [explain_missing_flags(items, prefix)]), *islice(filter(None, mistyped), MAX_WARNINGS)]
 
 
 def _says_string(value: object) -> bool:
@@ -94,25 +102,24 @@ def _says_string(value: object) -> bool:
     return isinstance(value, str)
 
 
-def _parse_object(text: bytes, max_keys: int) -> _Object:
+def _parse_object(text: bytes, max_keys: int, example: str) -> _Object:
     try:
         values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
     except InvalidInput as error:
-        line = _FIRST_LINE.search(text)
-        formats = (f"it looks like {name}" for pattern, name in _OTHER_FORMATS if line and pattern.match(line[1]))
-        reason = next(formats, error)
-        raise InvalidInput(f"{reason}; write {FORM}") from None
+        other_format = explain_text(text)
+        reason = f"{other_format}, or" if other_format else f"{error};"
+        raise InvalidInput(f"{reason} write {example}") from None
     if not isinstance(values, _Object):
-        raise InvalidInput(f"it is no JSON object; write {FORM}")
+        raise InvalidInput(f"it is no JSON object; write {example}")
     check_form(values)
     return values
 
 
-def _as_entry(key: str, value: object) -> dict[str, Any]:
+def _as_entry(key: str, value: object, file: _Object, example: str) -> dict[str, Any]:
     """Returns a key's value in the file as an entry of a bulk write. Raises InvalidInput."""
     if isinstance(value, dict):
         if lacks_value(key, value):
-            raise InvalidInput(f'{key[:100]!r} is an object without "value"; write {FORM}, and {_OBJECT_FORM}')
+            raise InvalidInput(f"{explain_object(key, value, file)}, or write {example}, and {_OBJECT_FORM}")
         return value
     if isinstance(value, str):
         return {"value": value}

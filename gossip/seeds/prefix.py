@@ -5,7 +5,9 @@ applied one, it restores the keys that differ from the file, unless they were wr
 
 Invariants:
 
-- A write by hand lasts until another file is applied, because it is later than the receipt.
+- A write by hand lasts until another file is applied, because it is later than the receipt, or until it expires.
+- The file's value then takes the timestamp just after the expired write. So it undoes no later write or delete that
+  this node has missed, as in a partition, and all nodes make the same entry.
 - Only keys that differ are written, so an idle cluster writes nothing.
 - The receipt is dated after its keys. So if nodes apply different files at once, the receipt that wins is later than
   the other file's keys, which are then restored.
@@ -21,7 +23,7 @@ from gossip.clock import UnixMicros
 from gossip.seeds.mounted import Content, Seed, essence
 from gossip.seeds.receipts import Digests, Receipt, decode_receipt
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.entry import MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
+from gossip.store.entries.entry import DERIVED_ORIGIN, MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
 from gossip.store.errors import ConditionFailed, StoreFull
 from gossip.store.store import Store
 
@@ -59,6 +61,12 @@ class ManagedPrefix:
         """The map's receipt; None if it has none, or one that this release can't read."""
         entry = self._store.get_stored(self._receipt_key)
         return decode_receipt(entry.value) if entry and entry.value else None
+
+    @property
+    def by_hand(self) -> set[bytes]:
+        """The keys that clients have changed, if this node's file is the applied one."""
+        receipt = self.receipt
+        return self.differing - self.refused if receipt and receipt.digest == self._content.digest else set()
 
     def rivals(self) -> Digests | None:
         """Returns the files that must be gone for the file of the latest `compare` to win; None if that is moot."""
@@ -124,6 +132,19 @@ class ManagedPrefix:
         applied_at = min(receipt.applied_at, entry.stamp if entry else 0)
         if self._write_keys(max(applied_at, REVISED_SEED_TIME)):
             self._write_receipt(receipt)
+        for key in [*self.differing]:
+            self._replace_expired(key)
+
+    def _replace_expired(self, key: bytes) -> None:
+        """Gives the key the file's value if its write by hand has expired or was evicted, but not after a delete."""
+        seed, entry = self._wanted(key), self._store.get_stored(key)
+        if not (seed and entry) or self._store.get(key):
+            return
+        if 0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable:
+            if self._store.merge([(key, Entry(entry.stamp + 1, DERIVED_ORIGIN, seed.value, seed.attributes))]).refused:
+                self.refused.add(key)
+            else:
+                self.differing.discard(key)
 
     def _write_keys(self, until: UnixMicros) -> int:
         """Makes the differing keys equal the file, except those written after `until`. Returns how many it changed."""

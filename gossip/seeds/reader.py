@@ -9,7 +9,8 @@ from gossip.config.settings import SettingError, Settings
 from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
-from gossip.seeds.parser import FORM, parse_seeds
+from gossip.seeds.folder import read_folder
+from gossip.seeds.parser import example_for, parse_seeds
 from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreFull
 from gossip.store.layer import store_limits
@@ -27,13 +28,16 @@ _CHUNK_BYTES = 2**20
 def read_seeds(source: str | Iterable[bytes], settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
     """Returns a seed file's items by key, and a sentence for each problem. Raises InvalidInput or OSError.
 
-    `source` is the file's path, or its content in pieces.
+    `source` is the path of the file or of a seed folder, or the file's content in pieces.
     """
     limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
     if not isinstance(source, str):
-        return parse_seeds(_join(source, limit), limit, settings.max_value_bytes)
+        return parse_seeds(_join(source, limit), settings.seed_prefix, limit, settings.max_value_bytes)
     if os.path.isdir(source):
-        raise InvalidInput(f"it is a folder; name one file in it, with {FORM}")
+        if not settings.seed_prefix:
+            for_folder = "if each file is a key, set SEED_PREFIX (for import, --seed-prefix)"
+            raise InvalidInput(f"it is a folder; name one file in it, with {example_for('')}; {for_folder}")
+        return read_folder(source, settings.seed_prefix, limit, settings.max_value_bytes)
     with open(source, "rb") as file:
         if (size := os.fstat(file.fileno()).st_size) > limit:
             raise InputTooLarge(f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")

@@ -19,9 +19,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
-from gossip.store.counters.pn_counter import FOLD_ORIGIN, integer_of
+from gossip.store.counters.pn_counter import integer_of
 from gossip.store.entries.attributes import split_attributes
-from gossip.store.entries.entry import Condition, Entry, has_value
+from gossip.store.entries.entry import DERIVED_ORIGIN, Condition, Entry, has_value
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
@@ -394,7 +394,7 @@ class Draft:
         with self._store.capacity.checked_once(self._sizes(), items):
             self._store.write_at(self._stamp, self._store.node_id, items)
             if folds:
-                self._store.write_at(self._stamp, FOLD_ORIGIN, folds)
+                self._store.write_at(self._stamp, DERIVED_ORIGIN, folds)
             if dropped:
                 self._store.drop_writes(dropped)
             for key, state in replayed.items():

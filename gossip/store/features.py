@@ -20,6 +20,7 @@ from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
 from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
 from gossip.store.entries.entry import (
+    DERIVED_ORIGIN,
     INTERNAL,
     MAX_TYPE_BYTES,
     REVISED_SEED_TIME,
@@ -248,7 +249,11 @@ class FeatureHooks(Hooks):
         # the entries that the bootstrap copies, are older than this node.
         stamp = entry.stamp
         is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
-        if is_new_write and not (entry.attributes and _is_ttl_change(key, entry, old)):
+        if (
+            is_new_write
+            and entry.origin != DERIVED_ORIGIN
+            and not (entry.attributes and _is_ttl_change(key, entry, old))
+        ):
             self.replication_lag.add(now - stamp)
 
     # The diff

@@ -14,8 +14,8 @@ A value is *doubted* if a delete is the likeliest reason for the peer to lack it
 from collections.abc import Mapping
 
 from gossip.clock import UnixMicros
-from gossip.store.counters.pn_counter import FOLD_ORIGIN, client_key
-from gossip.store.entries.entry import Entry, apply_expiry, write_of
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.entry import DERIVED_ORIGIN, Entry, apply_expiry, write_of
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.hooks import Items
 from gossip.store.store import Store
@@ -62,7 +62,7 @@ class Doubt:
     def _is_old(self, entry: Entry) -> bool:
         _, origin = write_of(entry)
         # A fold needs all nodes, so one after the last sync is this node's own.
-        writer = self._store.node_id if origin == FOLD_ORIGIN else origin
+        writer = self._store.node_id if origin == DERIVED_ORIGIN else origin
         return entry.stamp <= min(self._collected_until, self._synced_until.get(writer, self._others_until))
 
     def remove(self, items: Items) -> None:

@@ -1,6 +1,7 @@
-"""Flags follow SEED_FILE in a real cluster with a peer secret, also beside nodes of 0.13."""
+"""Flags follow SEED_FILE in a real cluster with a peer secret, also beside nodes of 0.13 and 0.14."""
 
 import json
+import shlex
 import signal
 from contextlib import ExitStack
 
@@ -20,7 +21,8 @@ B = {"flags/beta": "off", "flags/new": "on"}
 GONE_AT_ONCE = (
     "-c",
     "import os, runpy, sys; del sys.argv[0]; sys.path[0] = os.path.dirname(sys.argv[0]); "
-    "from gossip.seeds import follower; follower.GONE_SECONDS = follower.ASK_SECONDS = 0.5; "
+    "from gossip.seeds import follower, receipts; follower.GONE_SECONDS = follower.ASK_SECONDS = 0.5; "
+    "receipts.MOUNT_LAG_SECONDS = 0; "
     "runpy.run_path(sys.argv[0], run_name='__main__')",
 )
 
@@ -41,11 +43,10 @@ class Pods(ExitStack):
         files = f"--peer-secret-file={self._folder}/secret", f"--seed-file={self._folder}/{number}.json"
         return [*files, "--bootstrap-policy=strict", *["--managed-prefixes=flags/"] * is_managed]
 
-    def start(self, number, flags, root=ROOT):
+    def start(self, number, flags, root=ROOT, is_managed=True):
         self.mount(number, flags)
-        is_new = root == ROOT
-        options = self.flags(number, is_managed=is_new)
-        node = start_node(self._ports[number], self._ports, root, *options, python_flags=GONE_AT_ONCE * is_new)
+        options, python_flags = self.flags(number, is_managed), GONE_AT_ONCE if root == ROOT else ()
+        node = start_node(self._ports[number], self._ports, root, *options, python_flags=python_flags)
         self.enter_context(node)
         wait_until(node.is_ready)
         return node
@@ -66,6 +67,20 @@ def wait_for(nodes, flags):
     wait_until(lambda: [flags_of(node) for node in nodes] == [flags] * len(nodes), what=str(flags))
 
 
+def stop(node):
+    node.process.terminate()
+    node.process.wait(30)
+
+
+def seed_warnings(node):
+    return [each["text"] for each in json.loads(node.stats()["warnings"]) if each["subject"] == "seeds"]
+
+
+def run_advised_command(node, text):
+    _, *arguments = shlex.split(text.split("`")[1])
+    assert run_command(node.url, *arguments)[::2] == (0, "")
+
+
 def let_run(node, seconds):
     until = int(node.stats()["upTimeSecs"]) + seconds
     wait_until(lambda: int(node.stats()["upTimeSecs"]) >= until)
@@ -75,8 +90,7 @@ def test_put_lasts_through_a_rollout_and_a_new_pod_starts_with_its_newer_file(po
     nodes = [pods.start(number, A) for number in range(3)]
     assert run_command(nodes[0].url, "put", "flags/beta", "false", "--wait=all")[0] == 0
     for number in range(3):
-        nodes[number].process.terminate()
-        nodes[number].process.wait(30)
+        stop(nodes[number])
         nodes[number] = pods.start(number, A)
         assert flags_of(nodes[number]) == A | {"flags/beta": "false"}
     report = doctor(f"--client-port={nodes[0].client_port}", f"--peer-port={nodes[0].peer_port}", *pods.flags(0))
@@ -98,8 +112,8 @@ def test_newest_file_holds_while_its_pod_hangs_and_goes_when_that_has_stopped(po
     wait_for(others, A)
 
 
-def test_nodes_of_the_last_release_get_the_flags_and_show_no_receipt(pods, tmp_path_factory):
-    old = [pods.start(number, A, check_out("0.13.0", tmp_path_factory)) for number in range(2)]
+def test_nodes_of_0_13_get_the_flags_and_show_no_receipt(pods, tmp_path_factory):
+    old = [pods.start(number, A, check_out("0.13.0", tmp_path_factory), is_managed=False) for number in range(2)]
     assert run_command(old[0].url, "put", "flags/by-hand", "on", "--wait=all")[0] == 0
     nodes = [*old, pods.start(2, A)]
     wait_for(nodes, A)
@@ -109,7 +123,62 @@ def test_nodes_of_the_last_release_get_the_flags_and_show_no_receipt(pods, tmp_p
         client.put("end", "1")
         changes = [*iter(lambda: next(watch).key, "end")]
     assert sorted(filter(None, changes)) == ["flags/beta", "flags/new", "flags/old"]
-    nodes.append(pods.start(3, A, check_out("0.13.0", tmp_path_factory)))
+    nodes.append(pods.start(3, A, check_out("0.13.0", tmp_path_factory), is_managed=False))
     wait_for(nodes, B | {"end": "1"})
     wait_until(have_equal_stores(nodes, 3))
     assert run_command(old[0].url, "export")[1].endswith(b'{"end": true, "keys": 3}\n')
+
+
+def test_0_14_and_this_release_read_each_other_s_receipts(pods, tmp_path_factory):
+    release = check_out("0.14.0", tmp_path_factory)
+    nodes = [pods.start(0, A, release), pods.start(1, A)]
+    for number, flags in ((1, B), (0, A | B)):
+        pods.mount(number, flags)
+        wait_for(nodes, flags)
+        assert run_command(nodes[0].url, "put", "flags/beta", "kill", "--wait=all")[0] == 0
+        pods.mount(1 - number, flags)
+        wait_until(lambda: all("follow this pod's SEED_FILE" in node.stats()["notes"] for node in nodes))
+        starting = pods.start(2, flags, release if number else ROOT)
+        assert [flags_of(node) for node in (*nodes, starting)] == [flags | {"flags/beta": "kill"}] * 3
+        stop(starting)
+
+
+def test_second_upgrade_after_a_rollback_and_an_import_warns_in_each_new_pod(pods, tmp_path_factory):
+    old = pods.start(0, A, check_out("0.13.0", tmp_path_factory), is_managed=False)
+    stop(pods.start(1, B))
+    wait_for([old], B)
+    assert run_command(old.url, "import", "--prune=flags/", "--wait=0", stdin=json.dumps(A).encode())[0] == 0
+    nodes = [pods.start(number, B) for number in (1, 2)]
+    wait_until(lambda: all(map(seed_warnings, nodes)))
+    (warning,) = seed_warnings(nodes[1])
+    assert warning.startswith("SEED_FILE differs from the map for 'flags/beta', 'flags/new', 'flags/old', and no other")
+    wait_until(lambda: "managed keys differ from SEED_FILE" in nodes[1].log)
+    run_advised_command(nodes[1], warning)
+    wait_for([old, *nodes], B)
+    wait_until(lambda: not any(map(seed_warnings, nodes)))
+
+
+def test_put_beside_a_worker_without_managed_keys_gives_no_warning_in_a_rollout(pods):
+    worker, first = pods.start(0, A, is_managed=False), pods.start(1, A)
+    wait_until(lambda: "seedUnverified" not in first.stats())
+    assert run_command(worker.url, "put", "flags/beta", "kill", "--wait=all")[0] == 0
+    second = pods.start(2, A)
+    wait_until(lambda: "seedUnverified" not in second.stats())
+    assert (flags_of(second), seed_warnings(second)) == (A | {"flags/beta": "kill"}, [])
+
+
+def test_backup_overrides_managed_keys_only_with_a_warning_that_restores_them(pods, tmp_path):
+    nodes = [pods.start(number, B) for number in range(3)]
+    records = [{"Key": key, "value": value} for key, value in (A | {"session": "ann"}).items()]
+    lines = [{"format": "gossipcar-export", "version": 1}, *records, {"end": True, "keys": 3}]
+    (backup := tmp_path / "backup").write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+    result = run_command(nodes[0].url, "import", str(backup), "--skip-existing")
+    assert result == (0, b"imported 1 key; left 2 keys under MANAGED_PREFIXES alone\n", "")
+    assert run_command(nodes[0].url, "import", str(backup), "--skip-existing", "--prune=flags/")[0] == 0
+    assert [*map(flags_of, nodes)] == [B | {"session": "ann"}] * 3
+
+    status, output, error = run_command(nodes[0].url, "import", str(backup))
+    assert (status, output, flags_of(nodes[2])) == (0, b"imported 3 keys\n", B | A | {"session": "ann"})
+    (warning,) = [line for line in error.splitlines() if "has overridden 2 keys under MANAGED_PREFIXES" in line]
+    run_advised_command(nodes[0], warning)
+    assert [*map(flags_of, nodes)] == [B | {"session": "ann"}] * 3

@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.counters.pn_counter import FOLD_ORIGIN
+from gossip.store.counters.pn_counter import DERIVED_ORIGIN
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from tests.simulation.partitioned import Cluster
@@ -175,7 +175,7 @@ def test_node_with_clients_keeps_to_the_quota_of_tombstones(change):
 def test_fold_and_delete_of_an_absent_key_leave_a_node_idle():
     cluster = logged_in()
     store = cluster.stores[IDLE]
-    store.write_at(store.issue_timestamp(), FOLD_ORIGIN, {b"counter": (b"7", b"")})
+    store.write_at(store.issue_timestamp(), DERIVED_ORIGIN, {b"counter": (b"7", b"")})
     store.write_at(store.issue_timestamp(), store.node_id, {})
     store.delete([b"absent"])
     serve(cluster)

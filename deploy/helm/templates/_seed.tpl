@@ -14,11 +14,12 @@
 {{- $parsed := printf `{"seeds": %s}` $text | fromJson -}}
 {{- if not (kindIs "map" $parsed.seeds) -}}
   {{- $reason := $parsed.Error | default "it is no JSON object" -}}
-  {{- fail (printf `gossipcar.seedFile=%s cannot be used: %s; write JSON in UTF-8, such as {"a": "off"}` . $reason) -}}
+  {{- $advice := `write JSON in UTF-8, such as {"a": "off"}, or convert YAML with "yq -o json FILE"` -}}
+  {{- fail (printf `gossipcar.seedFile=%s cannot be used: %s; %s` . $reason $advice) -}}
 {{- end -}}
 {{- range $key, $entry := $parsed.seeds -}}
   {{- if and (kindIs "map" $entry) (not (include "gossipcar.hasValue" $entry)) -}}
-    {{- $advice := `write whole keys, such as {"flags/a": "off"}, and an object as a string` -}}
+    {{- $advice := "write an object as a string, or convert the file as `gossipcar import --check FILE` advises" -}}
     {{- fail (printf `in gossipcar.seedFile, %q is an object without a string as its "value": %s` $key $advice) -}}
   {{- end -}}
   {{- /* Without the shared objects, no pod gets this file. */ -}}

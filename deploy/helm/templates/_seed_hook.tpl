@@ -29,6 +29,9 @@ prefixes, for which the nodes apply the file themselves.
   {{- end -}}
 {{- end -}}
 {{- $args := list "import" "/run/gossipcar-seed/seed.json" "--url" (print "http://127.0.0.1:" $port) -}}
+{{- with $values.seedPrefix | default ($values.env | default dict).SEED_PREFIX -}}
+  {{- $args = append $args (print "--seed-prefix=" .) -}}
+{{- end -}}
 {{- $prefixes := $values.seedPrune | default list -}}
 {{- range kindIs "slice" $prefixes | ternary $prefixes (list $prefixes) -}}
   {{- if or (not (kindIs "string" .)) (regexMatch `^$|\*$|,` (toString .)) -}}

@@ -1,4 +1,4 @@
-{{/* The node's settings that the values `mapSize`, `seedFile` and the two lists of prefixes stand for, as JSON. */}}
+{{/* The node's settings that the values `mapSize`, `seedFile` and the prefixes stand for, as JSON. */}}
 {{- define "gossipcar.derivedSettings" -}}
 {{- $env := .Values.gossipcar.env | default dict -}}
 {{- $conflict := "gossipcar.%s and gossipcar.env.%s are both set: remove one" -}}
@@ -27,6 +27,13 @@
 {{- if .Values.gossipcar.seedFile -}}
   {{- if $env.SEED_FILE }}{{ fail (printf $conflict "seedFile" "SEED_FILE") }}{{ end -}}
   {{- $_ := set $settings "SEED_FILE" "/run/gossipcar-seed/seed.json" -}}
+{{- end -}}
+{{- with .Values.gossipcar.seedPrefix -}}
+  {{- if $env.SEED_PREFIX }}{{ fail (printf $conflict "seedPrefix" "SEED_PREFIX") }}{{ end -}}
+  {{- if or (not (kindIs "string" .)) (regexMatch `[*,]` (toString .)) -}}
+    {{- fail (printf `gossipcar.seedPrefix is %s: give one prefix in quotes, such as "flags/"` (toJson .)) -}}
+  {{- end -}}
+  {{- $_ := set $settings "SEED_PREFIX" . -}}
 {{- end -}}
 {{- toJson $settings -}}
 {{- end }}

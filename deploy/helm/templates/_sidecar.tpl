@@ -34,7 +34,7 @@
 {{- with include "gossipcar.unknownValues" .root }}{{ $_ := set $env "UNKNOWN_CHART_VALUES" . }}{{ end -}}
 {{- $derived := include "gossipcar.derivedSettings" .root | fromJson -}}
 {{- /* Helm runs hooks before it creates the seed's ConfigMap. A pod waits only for the volumes that it mounts. */ -}}
-{{- if .isHook }}{{ $derived = omit $derived "SEED_FILE" "MANAGED_PREFIXES" }}{{ end -}}
+{{- if .isHook }}{{ $derived = omit $derived "SEED_FILE" "SEED_PREFIX" "MANAGED_PREFIXES" }}{{ end -}}
 {{- $healthPort := include "gossipcar.healthPort" .root -}}
 {{- $probedPort := empty $healthPort | ternary "peers" "health" -}}
 - name: gossipcar

@@ -27,7 +27,7 @@ same list. They don't fail the render, because a chart that has one may be runni
 */}}
 {{- define "gossipcar.unknownValues" -}}
 {{- $known := list
-  "image" "serviceName" "readyService" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile"
+  "image" "serviceName" "readyService" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile" "seedPrefix"
   "managedPrefixes" "seedPrune" "seedHookPodSpec" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env"
   "volumeMounts" "resources" "securityContext"
 -}}

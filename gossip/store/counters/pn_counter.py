@@ -28,7 +28,7 @@ Invariants:
   the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
   entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
   shard.
-- Folds: the plain entry of a fold has the origin `FOLD_ORIGIN` (see `gossip.atomic.folding`). The shards that a fold
+- Folds: the plain entry of a fold has the origin `DERIVED_ORIGIN` (see `gossip.atomic.folding`). The shards that a fold
   supersedes leave no tombstones, which would pile up with each replaced pod. All nodes have taken part in the fold, and
   the plain entry supersedes a late copy of a shard as well. A node that learns of a fold from before its own start adds
   its shard's amount again.
@@ -60,6 +60,7 @@ from gossip.store.entries.attributes import (
     split_attributes,
 )
 from gossip.store.entries.entry import (
+    DERIVED_ORIGIN,
     INTERNAL,
     MAX_KEY_BYTES,
     MAX_ORIGIN,
@@ -84,8 +85,6 @@ _PREFIX_BYTES = 19
 MAX_COUNTER_KEY_BYTES = MAX_KEY_BYTES - _PREFIX_BYTES
 """Maximum bytes in the key of a counter or rate limit, so that the longer keys of its shards still fit."""
 
-FOLD_ORIGIN = 0
-"""The origin of a plain entry that a fold has written, in place of a node ID."""
 
 MAX_DECODED = 1_000
 """Number of recently changed counters whose shards are cached in decoded form."""
@@ -207,7 +206,7 @@ def _decode_shard_attributes(attributes: bytes) -> tuple[UnixMicros, tuple[bool,
 def is_fold(plain: Entry) -> bool:
     """Returns whether a fold has written this plain entry."""
     _, origin = write_of(plain)
-    return origin == FOLD_ORIGIN
+    return origin == DERIVED_ORIGIN
 
 
 def superseded_shard(shard: Entry, plain: Entry) -> Entry | None:

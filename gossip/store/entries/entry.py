@@ -58,6 +58,10 @@ REVISED_SEED_TIME: UnixMicros = 1_600_000_000 * MICROS
 The time is in 2020, so every real write beats it. With `MAX_TTL_SECONDS`, it allows TTLs until 2052.
 """
 
+DERIVED_ORIGIN = 0
+"""The origin of a value that no client has written, and whose stamp doesn't say when the key changed: a counter's fold,
+or a managed key's value after a write has expired."""
+
 MAX_ORIGIN = 2**64 - 1
 MAX_REVISION = 2**32 - 1
 

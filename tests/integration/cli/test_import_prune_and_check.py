@@ -2,11 +2,16 @@
 
 import gzip
 import json
+import re
+import shlex
+import shutil
+import subprocess
 
 import pytest
 import requests
 
 from tests.support.commands import doctor, run, run_command
+from tests.support.config_map import mount_config_map
 from tests.support.nodes import wait_until
 
 SEEDS = '{\n"flags/a": "on",\n"flags/ö &+": 1\n}\n'
@@ -107,6 +112,7 @@ def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
 @pytest.mark.parametrize("text", ['{"beta": true, "new_search": false}', '{"beta": "Off", "limit": 3}'])
 def test_file_whose_keys_lack_the_prefix_deletes_nothing_and_fails_the_check(text, client, import_file):
     cause = "because its keys lack flags/; write 'flags/beta' in place of 'beta'"
+    cause += ", or set SEED_PREFIX=flags/ (for import, --seed-prefix flags/)"
     status, _, error = import_file(text, "--prune=config/", "--prune=flags/")
     assert (status, [*client.keys()]) == (4, BEFORE)
     assert error.endswith(f"FILE: it would delete all keys under a prefix, {cause} (nothing was imported)\n")
@@ -118,6 +124,79 @@ def test_file_whose_keys_lack_the_prefix_deletes_nothing_and_fails_the_check(tex
 def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, import_file):
     status, _, error = import_file('{"a": 20, "config/a": 1}', "--prune=flags/")
     assert (status, "write 'flags/a' in place of 'a'" in error, [*client.keys()]) == (4, True, BEFORE)
+
+
+@pytest.mark.parametrize(
+    ("text", "prefixes", "pruned"),
+    [
+        ('{"flags/beta": false}', ["flags/", "canary/"], b"3 keys"),
+        ('{"feature:checkout": true}', ["legacy:"], b"0 keys"),
+    ],
+)
+def test_last_override_can_be_removed_and_keys_may_have_colons(text, prefixes, pruned, client, import_file):
+    client.put_many({"flags/beta": "on", "canary/flags/beta": "on"})
+    options = [f"--prune={prefix}" for prefix in prefixes]
+    assert import_file(text, *options)[:2] == (0, b"imported 1 key; pruned %b\n" % pruned)
+    assert run(["import", "--check", "FILE", *options], {})[0] == 0
+
+
+def test_seed_prefix_goes_before_the_keys_of_a_file_or_a_folder(node, client, tmp_path):
+    (tmp_path / "FILE").write_text('{"a": false, "new": 3}')
+    mount_config_map(tmp_path / "FOLDER", {"a": b"false\n", "new": b"3"})
+    for name in ("FILE", "FOLDER"):
+        client.put_many(dict.fromkeys(BEFORE, "1"))
+        options = name, "--seed-prefix=flags/", "--prune=flags/"
+        assert run_command(node.url, "import", *options) == (0, b"imported 2 keys; pruned 1 key\n", "")
+        assert {key: entry.value for key, entry in client.entries("flags/")} == {"flags/a": b"false", "flags/new": b"3"}
+        by_environ = run(["import", "--check", name], {"SEED_PREFIX": "flags/", "MANAGED_PREFIXES": "flags/"})
+        assert run(["import", "--check", *options], {}) == by_environ == (0, b"a valid seed file with 2 keys\n", "")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["FILE", "--seed-prefix=a/"], "only a seed file or folder takes --seed-prefix"),
+        (["redis://127.0.0.1:1", "--seed-prefix=a/"], "only a seed file or folder takes --seed-prefix"),
+        (["FILE", "--seed-prefix=a/*"], "a prefix has no wildcards, so write a/"),
+        (["."], ". is a folder; name one file in it, or if each file is a key, add --seed-prefix"),
+    ],
+)
+def test_export_takes_no_seed_prefix_and_a_folder_needs_one(arguments, message, node, client, tmp_path):
+    (tmp_path / "FILE").write_text(EXPORT)
+    for status, _, error in (run_command(node.url, "import", *arguments), run(["import", "--check", *arguments], {})):
+        assert (status, message in error, [*client.keys()]) == (2, True, BEFORE)
+    assert check(SEED_PREFIX="a/") == (0, b"a valid export with 2 keys\n", "")
+
+
+FLAGD = {
+    "$schema": "https://flagd.dev/schema/v0/flags.json",
+    "flags": {
+        "a": {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "off", "targeting": {}},
+        "b": {"state": "ENABLED", "variants": {"x": {"c": 1}}, "defaultVariant": "x"},
+        "c": {"state": "DISABLED", "variants": {"on": True}, "defaultVariant": "on"},
+    },
+}
+
+
+@pytest.mark.parametrize(
+    ("text", "cause", "b"),
+    [
+        ('{"a": {"prod": false, "dev": true}, "b": "x"}', """'a' is an object without "value\"""", b"x"),
+        ('{"flags": {"a": false, "b": 3}}', """'flags' is an object without "value\"""", b"3"),
+        ("# flags\na: false\nb: bike\n", "it looks like YAML", b"bike"),
+        (json.dumps(FLAGD), "it looks like a file of flagd", b'{"c":1}'),
+    ],
+    ids=["environments", "nested", "YAML", "flagd"],
+)
+def test_other_format_deletes_nothing_and_its_advice_converts_it(text, cause, b, client, import_file):
+    options = "--seed-prefix=flags/", "--prune=flags/"
+    status, _, error = import_file(text, *options)
+    assert (status, cause in error, [*client.keys()]) == (4, True, BEFORE)
+    command = shlex.split(re.search("`([jy]q .*?)`", error)[1])
+    if not shutil.which(command[0]):
+        pytest.skip(f"{command[0]} is not installed (Debian: jq; conda-forge: go-yq)")
+    assert import_file(subprocess.check_output(command), *options)[::2] == (0, "")
+    assert {key: entry.value for key, entry in client.entries("flags/")} == {"flags/a": b"false", "flags/b": b}
 
 
 @pytest.mark.parametrize("text", ["{}", '{"config/a": true}', '{"session": "ann"}'])

@@ -586,3 +586,18 @@ tests:
               summary: The map of full is full, and refuses writes
               description: Values that can't be evicted leave no room, so log-ins, locks and rate limits fail.
               runbook_url: docs/runbook.md#gossipcarwritesrefused
+  - name: a seed file that stays unapplied, and one that is repaired soon
+    interval: 1m
+    input_series:
+      - {series: 'gossipcar_seed_file_unapplied{job="shop", instance="a"}', values: 0x2 1x20}
+      - {series: 'gossipcar_seed_file_unapplied{job="well", instance="b"}', values: 0x5 1x3 0x13}
+    alert_rule_test:
+      - {alertname: GossipcarSeedFileUnapplied, eval_time: 7m, exp_alerts: []}
+      - alertname: GossipcarSeedFileUnapplied
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop, instance: a}
+            exp_annotations:
+              summary: The managed keys don't follow the seed file of a
+              description: Flags may differ from git. If the file is broken or missing, no new pod can start.
+              runbook_url: docs/runbook.md#gossipcarseedfileunapplied

@@ -128,6 +128,8 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
         ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),
         ("seedFile: flags.json", "seedFile=flags.json cannot be used: invalid character '}'"),
         ("seedFile: nested.json", '"flags" is an object without a string as its "value"'),
+        ("seedPrefix: [a/]", 'gossipcar.seedPrefix is ["a/"]: give one prefix in quotes'),
+        ("seedPrefix: a/, env: {SEED_PREFIX: b/}", "gossipcar.env.SEED_PREFIX are both set"),
         ("seedFile: flags.json, env: {SEED_FILE: /a}", "gossipcar.env.SEED_FILE are both set"),
     ],
 )
@@ -198,14 +200,33 @@ def test_managed_prefixes_reach_the_node_and_replace_the_hook(tmp_path, value, s
     assert "Job" not in [document["kind"] for document in manifest.documents]
 
 
+@pytest.mark.parametrize("value", ["seedPrefix: flags/", "env: {SEED_PREFIX: flags/}"])
+def test_seed_prefix_reaches_the_node_and_the_hook(tmp_path, value):
+    (tmp_path / "flags.json").write_text('{"beta": true}')
+    chart = write_chart(tmp_path, f"{HELM_TEMPLATE}---\n{HELM_HOOK}", f"gossipcar: {{seedFile: flags.json, {value}}}")
+    documents = parse(helm("template", chart))
+    (job,) = [document for document in documents if document["kind"] == "Job"]
+    assert job["spec"]["template"]["spec"]["containers"][0]["args"][4:] == ["--seed-prefix=flags/"]
+    environ = Manifest([document for document in documents if document is not job]).environ
+    assert (environ["SEED_PREFIX"], "UNKNOWN_CHART_VALUES" in environ) == ("flags/", False)
+
+
+def test_value_that_only_an_older_chart_lacks_is_no_typo():
+    environ = {"UNKNOWN_CHART_VALUES": "seedPrefix", "PEER_HOST": "127.0.0.1"}
+    assert [text for _, text in find_setting_warnings(load_settings({}, environ), environ)] == [
+        "the Helm chart ignores the value gossipcar.seedPrefix, because it is older than this image; update the "
+        "library chart: see docs/install/helm.md#update-the-library-chart"
+    ]
+
+
 def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
     values = "gossipcar: {seedFile: ./flags.json, secretName: '', volumeMounts: [{name: token, mountPath: /token}]}"
-    values = values.replace("secretName", "managedPrefixes: a/, secretName")
+    values = values.replace("secretName", "seedPrefix: a/, managedPrefixes: a/, secretName")
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", "gossipcar.hookSidecar"), values)
     manifest = Manifest(parse(helm("template", chart)))
     assert manifest.node["volumeMounts"] == [{"name": "token", "mountPath": "/token"}]
-    assert not {"SEED_FILE", "MANAGED_PREFIXES"} & manifest.environ.keys()
+    assert not {"SEED_FILE", "SEED_PREFIX", "MANAGED_PREFIXES"} & manifest.environ.keys()
 
 
 def test_unknown_values_have_no_effect_and_the_node_names_them(tmp_path):

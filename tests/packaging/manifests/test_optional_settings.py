@@ -66,8 +66,8 @@ def test_block_mounts_the_seed_file_where_the_node_reads_it():
     documents[0]["spec"] = merge(documents[0]["spec"], *parse(BLOCK_SEED))
     manifest = Manifest(documents)
     assert manifest.schema_errors(VERSIONS[:1]) == []
-    assert commands(FLAGS_PAGE, "configmap")[0].startswith("kubectl create configmap shop-flags --from-file=flags.json")
-    assert manifest.environ["MANAGED_PREFIXES"] == "flags/"
+    assert commands(FLAGS_PAGE, "configmap")[0].startswith("kubectl create configmap shop-flags --from-env-file=")
+    assert manifest.environ["MANAGED_PREFIXES"] == manifest.environ["SEED_PREFIX"] == "flags/"
     (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": "shop-flags"}]
     (folder,) = [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume]
-    assert manifest.environ["SEED_FILE"] == f"{folder}/flags.json"
+    assert manifest.environ["SEED_FILE"] == folder

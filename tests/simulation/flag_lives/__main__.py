@@ -4,16 +4,19 @@ import argparse
 import gc
 import sys
 import time
+from collections import Counter
 from functools import partial
 from multiprocessing import Pool
 
+from tests.simulation.flag_lives.checks import Excuse
 from tests.simulation.flag_lives.life import FlagLife
+from tests.simulation.lives.excuses import report
 
 
 def verdict(is_generated, seed):
     life = FlagLife(seed, is_generated)
     violation = life.run()
-    return violation and f"seed {seed}: {violation}"
+    return violation and f"seed {seed}: {violation}", life.excuses
 
 
 def prepare():
@@ -34,12 +37,14 @@ def main():
         violation = life.run()
         print(*life.history, sep="\n")
         return 1 if violation else 0
-    seeds, failures = range(int(first), int(last) + 1), 0
+    seeds, failures, excuses = range(int(first), int(last) + 1), 0, Counter()
     with Pool(initializer=prepare) as pool:
-        for line in pool.imap(partial(verdict, options.generated), seeds, chunksize=5):
+        for line, used in pool.imap(partial(verdict, options.generated), seeds, chunksize=5):
+            excuses.update(used)
             if line:
                 failures += 1
                 print(line, flush=True)
+    print(report(excuses, Excuse))
     print(f"{len(seeds) - failures} passed, {failures} failed")
     return 1 if failures else 0
 

@@ -4,12 +4,20 @@ The cluster is *quiet* once its rollout and its Jobs have ended, and each mount 
 """
 
 from collections import Counter
+from enum import Enum
 from typing import NamedTuple
 
 from tests.simulation.lives.checks import Violation
 
 AT_ONCE_SECONDS = 1
 """Pods that apply the same file within this time haven't heard of each other, and count once."""
+
+
+class Excuse(Enum):
+    """The causes for which a check may fail, in the words of docs/internals/mechanisms.md."""
+
+    FILE_WITHOUT_POD = "With generated ConfigMaps, the applied file gives way if no running pod has it for 15 s"
+    UNSEEN_ROLLBACK = "A release stays an ancestor if its rollback doesn't bring an ancestor back"
 
 
 class _Put(NamedTuple):
@@ -30,8 +38,9 @@ def flags_of(sidecar):
 class Checks:
     """Raises `Violation`."""
 
-    def __init__(self, timeline, file):
-        self._timeline = timeline
+    def __init__(self, timeline, file, is_generated):
+        self.excuses = set()
+        self._timeline, self._is_generated = timeline, is_generated
         self._quiet_file = file
         self._orders = []
         """The ordered files, since the cluster was quiet."""
@@ -41,11 +50,31 @@ class Checks:
         self._puts = {}
         self._awaited = None
         """The file with which the next pod that mounts it must start."""
+        self._just_rolled_back = set()
+        """The files that were rolled back since the cluster was quiet."""
+        self._quiet_files = {name_of(file)}
+        """The files with which the cluster has ever been quiet."""
+        self._unseen_rollbacks = set()
+        """The files whose rollback another order has overtaken, or whose predecessor may have reached no pod."""
+        self._running_at = {}
+        """For each file: when a ready sidecar last had it."""
 
-    def on_order(self, file, is_release):
+    def on_release(self, file):
         """A release has a new file, or one that was rolled back. Its application may need the file's flags."""
-        self._awaited = file if is_release and not self._orders else None
+        self._unseen_rollbacks |= self._just_rolled_back
+        self._awaited = None if self._orders else file
         self._orders.append(file)
+
+    def on_rollback(self, file, rolled_back):
+        self._unseen_rollbacks |= self._just_rolled_back
+        self._just_rolled_back.add(name_of(rolled_back))
+        if name_of(file) not in self._quiet_files:
+            self._unseen_rollbacks.add(name_of(rolled_back))
+        self._awaited = None
+        self._orders.append(file)
+
+    def on_running(self, file):
+        self._running_at[name_of(file)] = self._timeline.now
 
     def on_put(self, key, value):
         self._puts[key] = _Put(value, {*map(name_of, (self._quiet_file, *self._orders))})
@@ -56,13 +85,20 @@ class Checks:
         (last_name, last_time), self._last_application = self._last_application, (name, now)
         if name != last_name or now - last_time > AT_ONCE_SECONDS:
             self._applications[name] += 1
-        if self._applications[name] > [*map(name_of, self._orders)].count(name):
+        if self._applications[name] <= [*map(name_of, self._orders)].count(name):
+            return
+        if not (self._is_generated and last_name and now - self._running_at.get(last_name, 0) >= 15):
             raise Violation("unordered file", f"{sidecar} applies {name}, and nobody has ordered that")
+        self.excuses.add(Excuse.FILE_WITHOUT_POD)
+        self._applications.subtract([name, last_name])
 
     def on_start(self, sidecar, file):
         """A release starts with its flags. Call this when a sidecar turns ready."""
-        if file == self._awaited and name_of(flags_of(sidecar)) != name_of(file):
+        if file != self._awaited or name_of(flags_of(sidecar)) == name_of(file):
+            return
+        if name_of(file) not in self._unseen_rollbacks:
             raise Violation("start without flags", f"{sidecar} starts without the flags of {name_of(file)}")
+        self.excuses.add(Excuse.UNSEEN_ROLLBACK)
 
     def on_quiet(self, sidecars):
         """The keys equal the last ordered file, except for later `put`s."""
@@ -75,6 +111,8 @@ class Checks:
             if flags.get(key) not in (allowed := self._allowed_values(key, file)):
                 raise Violation("wrong flags", f"{key} is {flags.get(key)}, and not one of {allowed}")
         self._quiet_file, self._orders, self._applications, self._awaited = file, [], Counter(), None
+        self._just_rolled_back = set()
+        self._quiet_files.add(name_of(file))
         kept = {key: put for key, put in self._puts.items() if flags.get(key) == put.value}
         self._puts = {key: _Put(put.value, {name_of(file)}) for key, put in kept.items()}
 

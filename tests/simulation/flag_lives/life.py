@@ -17,7 +17,7 @@ from tests.support.outside import settings_with
 
 BURSTS, EVENTS = 2, 5
 QUIET_SECONDS = 130
-"""Flags, "Flags from git": a file takes up to two minutes."""
+"""By the manual, a change or a rollback takes up to two minutes."""
 ROLLOUT_SECONDS = 300
 _KEYS = "flags/a", "flags/b", "flags/c"
 
@@ -42,7 +42,8 @@ class FlagLife(logging.Handler):
         self._releases = [_Release(self._new_file(), 1)]
         """The history in git. A rollback removes its end."""
         self._rolled_back = []
-        self._checks = Checks(self._timeline, self._releases[0].file)
+        self._checks = Checks(self._timeline, self._releases[0].file, is_generated)
+        self.excuses = self._checks.excuses
 
     def run(self):
         """Returns the `Violation` that ended the life; None if all checks held."""
@@ -136,6 +137,9 @@ class FlagLife(logging.Handler):
             self._note(sidecar, "is ready")
             if sidecar.pod.restarts == 1 and not sidecar.store.draining:
                 self._checks.on_start(sidecar, file)
+            while not sidecar.store.draining:
+                self._checks.on_running(file)
+                sidecar.sleep(1)
 
         file = self._deployment.mounts[sidecar.pod]
         sidecar.new_thread("application", start_application).start()
@@ -146,23 +150,25 @@ class FlagLife(logging.Handler):
         flags = {key: self._rng.choice(["on", "off"]) for key in _KEYS if self._rng.random() < 0.8}
         return {"flags/file": f"file {next(self._files)}", **flags}
 
-    def _order(self, verb, is_release):
+    def _order(self, verb):
         file, revision = self._releases[-1]
         self._note("operator", f"{verb} {name_of(file)}, with revision {revision}")
-        self._checks.on_order(file, is_release)
         self._deployment.apply(file, revision)
+
+    def _ship(self, release, verb="releases"):
+        self._releases.append(release)
+        self._checks.on_release(release.file)
+        self._order(verb)
 
     def _release(self):
         """Without a generated ConfigMap, a changed file needs no rollout."""
         rolls_out = self._is_generated or self._rng.random() < 0.4
         revision = next(self._revisions) if rolls_out else self._deployment.template.revision
-        self._releases.append(_Release(self._new_file(), revision))
-        self._order("releases", is_release=True)
+        self._ship(_Release(self._new_file(), revision))
 
     def _release_and_stall(self):
         revision = next(self._revisions)
-        self._releases.append(_Release(self._new_file(), revision))
-        self._order("releases", is_release=True)
+        self._ship(_Release(self._new_file(), revision))
         if self._rng.random() < 0.5:
             self._note(f"revision {revision}", "fails")
             self._deployment.failing_revisions.add(revision)
@@ -174,14 +180,15 @@ class FlagLife(logging.Handler):
     def _roll_back(self):
         if len(self._releases) > 1:
             self._rolled_back.append(self._releases.pop())
-            self._order("rolls back to", is_release=False)
+            self._checks.on_rollback(self._releases[-1].file, self._rolled_back[-1].file)
+            self._order("rolls back to")
 
     def _retry(self):
         if self._rolled_back:
-            self._releases.append(release := self._rolled_back.pop())
+            release = self._rolled_back.pop()
             if self._rng.random() < 0.7:
                 self._deployment.failing_revisions.discard(release.revision)
-            self._order("retries", is_release=True)
+            self._ship(release, "retries")
 
     # Other operations
 

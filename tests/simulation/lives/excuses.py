@@ -38,7 +38,7 @@ class Excuse(Enum):
     STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "if pods are ready under two names"
 
 
-def report(lives_by_excuse):
+def report(lives_by_excuse, excuses=Excuse):
     """Returns a table of the number of lives that have used each excuse."""
-    rows = (f"{lives_by_excuse[each]:5}  {each.name.lower().replace('_', ' ')}" for each in Excuse)
+    rows = (f"{lives_by_excuse[each]:5}  {each.name.lower().replace('_', ' ')}" for each in excuses)
     return "\n".join(["lives  excuse", *rows])

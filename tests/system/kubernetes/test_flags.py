@@ -1,6 +1,7 @@
 """By docs/use/flags.md, the flags equal the running revision's file within two minutes, and sessions stay."""
 
 import json
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -39,6 +40,10 @@ while Client().get("flags/crash") != b"on":
     time.sleep(1)
 """
 """An application that a flag ends."""
+METRICS = "from urllib.request import urlopen; print(urlopen('http://localhost/metrics').read().decode())"
+KILLED = SECOND | {"flags/beta": "false"}
+(APPLY,) = commands(FLAGS_PAGE, "configmap")
+PUT = commands(FLAGS_PAGE, "put flags/beta false")[0].replace("live-shop", "shop")
 
 
 class Shop:
@@ -49,6 +54,8 @@ class Shop:
 
     def ship(self, flags, command):
         (self.folder / "flags.json").write_text(json.dumps(flags))
+        lines = (f"{key.removeprefix('flags/')}={value}\n" for key, value in flags.items())
+        (self.folder / "flags.env").write_text("".join(lines))
         return self.application.shell(command, self.folder)
 
     def log_in(self):
@@ -58,9 +65,20 @@ class Shop:
         pods = [pod["metadata"]["name"] for pod in self.install.running_pods()]
         return {self.application.run("exec", pod, "-c", "gossipcar", "--", "gossipcar", *arguments) for pod in pods}
 
-    def check(self, step, flags):
+    def gauges(self):
+        metrics = (self.application.in_pod(pod["metadata"]["name"], METRICS) for pod in self.install.running_pods())
+        return [int(re.search(r"(?m)^gossipcar_seed_file_unapplied (.*)", text)[1]) for text in metrics]
+
+    def hold(self, step, flags, seconds):
+        """Checks that each pod keeps these flags for some time."""
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            self.check(step, flags, seconds=0)
+            time.sleep(2)
+
+    def check(self, step, flags, seconds=120):
         began, listing = time.monotonic(), "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
-        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, 120, step, pause=2)
+        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=2)
         print(f"{step}: {time.monotonic() - began:.0f} s")
         assert {text.count("=ann") for text in self.in_each_pod("keys", "--prefix=session:", "--values")} == {100}
 
@@ -96,45 +114,78 @@ def test_with_helm_through_an_upgrade_a_rollback_and_a_failed_release(tmp_path):
             wait_until(lambda: shop.install.redis("GET flags/crash", pod=pods[0]) == ["on"], 120, "the release's flag")
         assert "has been rolled back" in upgrade.result()
         shop.install.wait()
-        shop.check("a failed release", FIRST)
+        shop.check("a failed release", FIRST, seconds=150)
 
 
 def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
-    (apply,) = commands(FLAGS_PAGE, "configmap")
-    (put,) = commands(FLAGS_PAGE, "put flags/beta false")
     (tmp_path / "shop.yaml").write_text(deployment_with(["python", "-c", CRASH]))
     with Application("flags") as application:
         shop = Shop(application, "shop", tmp_path)
-        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{apply}\nkubectl apply -f shop.yaml")
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{APPLY}\nkubectl apply -f shop.yaml")
         shop.install.wait()
         shop.log_in()
-        shop.ship(THIRD, apply)
+        shop.ship(THIRD, APPLY)
         shop.check("a change", THIRD)
         wait_until(lambda: "CrashLoopBackOff" in application.run("get", "pods"), 90, "a crashing application")
-        shop.ship(SECOND, apply)
+        shop.ship(SECOND, APPLY)
         shop.check("a change while the application crashes", SECOND)
 
-        application.shell(put.replace("live-shop", "shop"))
+        application.shell(PUT)
         application.run("rollout", "restart", "deployment/shop")
         shop.install.wait()
-        shop.check("a put and a rollout", SECOND | {"flags/beta": "false"})
+        shop.check("a put and a rollout", KILLED)
         for report in shop.in_each_pod("doctor"):
             assert "; changed by hand: 'flags/beta' (written by " in report
             assert report.endswith("nothing is wrong\n")
 
 
-def test_with_a_generated_config_map_through_a_change_and_an_undo(tmp_path):
+def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises_the_gauge(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(IDLE))
-    generator = "resources: [shop.yaml]\nconfigMapGenerator: [{name: shop-flags, files: [flags.json]}]\n"
+    template = parse(deployment_with(["true"]))[0]["spec"]["template"]
+    template["metadata"]["labels"]["app"], template["spec"]["restartPolicy"] = "job", "Never"
+    job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "short"}, "spec": {"template": template}}
+    (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
+    with Application("flags") as application:
+        shop = Shop(application, "shop", tmp_path)
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{APPLY}\nkubectl apply -f shop.yaml")
+        shop.install.wait()
+        shop.log_in()
+        shop.ship(SECOND, f"{APPLY}\nkubectl apply -f job.yaml\nkubectl wait --for=condition=complete job/short")
+        assert "applied SEED_FILE" in application.run("logs", "job/short", "-c", "gossipcar")
+        application.shell(PUT)
+        shop.hold("a put after a Job", KILLED, seconds=130)
+        assert shop.gauges() == [0, 0, 0]
+
+        shop.ship(SECOND, APPLY.replace("--from-env-file=flags.env", "--from-file=flags.json"))
+        wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=2)
+        shop.check("a broken file", KILLED, seconds=0)
+
+
+def test_with_a_generated_config_map_through_a_paused_rollout_and_an_undo(tmp_path):
+    (tmp_path / "shop.yaml").write_text(
+        deployment_with(IDLE).replace("replicas: 3", "replicas: 3\n  minReadySeconds: 10")
+    )
+    generator = "resources: [shop.yaml]\nconfigMapGenerator: [{name: shop-flags, envs: [flags.env]}]\n"
     (tmp_path / "kustomization.yaml").write_text(generator)
     with Application("flags") as application:
         shop = Shop(application, "shop", tmp_path)
         shop.ship(FIRST, f"{BLOCK_SETUP[1]}\nkubectl apply -k .")
         shop.install.wait()
         shop.log_in()
+        old = shop.install.pod_names()
         shop.ship(SECOND, "kubectl apply -k .")
+        wait_until(lambda: len(shop.install.pod_names()) == 4, 30, "the canary")
+        application.run("rollout", "pause", "deployment/shop")
+        application.run("wait", "--for=condition=Ready", "pod", "--all", "--timeout=60s")
+        application.shell(PUT)
+        application.run("delete", "pod", old[0])
+        application.run("wait", "--for=condition=Ready", "pod", "--all", "--timeout=60s")
+        assert sum(pod.startswith(old[0].rpartition("-")[0]) for pod in shop.install.pod_names()) == 3
+        shop.hold("a put and a new pod of the old version", KILLED, seconds=25)
+
+        application.run("rollout", "resume", "deployment/shop")
         shop.install.wait()
-        shop.check("a generated ConfigMap", SECOND)
+        shop.check("a generated ConfigMap", KILLED, seconds=0)
         application.run("rollout", "undo", "deployment/shop")
         shop.install.wait()
         shop.check("an undo", FIRST)

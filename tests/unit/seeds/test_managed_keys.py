@@ -1,8 +1,6 @@
-"""The keys under MANAGED_PREFIXES follow SEED_FILE: of the files that running pods have, the newest wins."""
+"""The keys under MANAGED_PREFIXES follow SEED_FILE."""
 
-import itertools
 import json
-import os
 import random
 
 import pytest
@@ -10,88 +8,8 @@ import pytest
 from gossip.clock import MICROS
 from gossip.seeds.follower import FileSearch
 from gossip.store.table import StoreLimits
-from tests.support.fakes import FakeMonotonicClock, exchange_between
-from tests.unit.frontends.http.api import Api
-
-A = {"flags/beta": "on", "flags/limit": "low", "flags/old": "on"}
-B = {"flags/beta": "off", "flags/limit": "low", "flags/new": "on"}
-C = {"flags/limit": "high"}
-
-
-class Pod:
-    """A node with its own mount. It starts without peers, and gets their entries by `Cluster.sync`."""
-
-    def __init__(self, cluster, number, flags, prefixes, limits):
-        self._cluster, self.path = cluster, cluster.folder / f"{number}.json"
-        self.mount(flags)
-        self.api = Api(node_id=number, limits=limits, seed_file=str(self.path), managed_prefixes=prefixes)
-        self.store, self.managed = self.api.store, self.api.node.seeds.managed
-
-    def mount(self, flags, age=0):
-        """Replaces the file as a kubelet does, a second later."""
-        self._cluster.wait(1)
-        new = self.path.with_suffix(".new")
-        new.write_text(flags if isinstance(flags, str) else json.dumps(flags))
-        os.utime(new, ns=(0, (self._cluster.now - age * MICROS) * 1000))
-        new.replace(self.path)
-
-    @property
-    def flags(self):
-        return {
-            key.decode(): value.decode() for key, value in self.api.values().items() if value and key[:6] == b"flags/"
-        }
-
-    def report(self, kind):
-        return [each.text for each in getattr(self.api.status, kind)() if each.subject == "seeds"]
-
-
-class Cluster:
-    def __init__(self, folder):
-        self.folder, self.pods, self.now = folder, [], Api().wall.now - 100 * MICROS
-        self._numbers = itertools.count(1)
-
-    def start(self, flags, prefixes=("flags/",), limits=None):
-        """Returns a pod that has started alone, at the time at which the clock of each `Api` starts."""
-        pod = Pod(self, next(self._numbers), flags, prefixes, limits)
-        self.pods.append(pod)
-        self.now = max(self.now, pod.api.wall.now)
-        self.wait(1)
-        return pod
-
-    def wait(self, seconds):
-        self.now += seconds * MICROS
-        for pod in self.pods:
-            pod.api.wall.now = self.now
-
-    def step(self, pods=None):
-        """Lets each of the pods look at its file, and then sync with the others."""
-        pods = pods or self.pods
-        for pod in pods:
-            self.wait(1)
-            running = {each.managed.stats["seedDigest"] for each in self.pods}
-            pod.managed.follow(gone=[rivals for rivals in pod.managed.rivals() if rivals.isdisjoint(running)])
-            self.sync(pods)
-
-    def sync(self, pods):
-        for one, other in itertools.combinations(pods, 2):
-            exchange_between(one.store, other.store)
-
-    @property
-    def flags(self):
-        assert len({pod.store.fingerprint() for pod in self.pods}) == 1
-        return self.pods[0].flags
-
-
-@pytest.fixture
-def cluster(tmp_path):
-    return Cluster(tmp_path)
-
-
-@pytest.fixture
-def three(cluster):
-    pods = [cluster.start(A) for _ in range(3)]
-    cluster.step()
-    return pods
+from tests.support.fakes import FakeMonotonicClock
+from tests.unit.seeds.pods import A, B, C
 
 
 def test_only_the_keys_that_differ_are_written_and_then_nothing(cluster, three):
@@ -237,9 +155,10 @@ def test_unusable_file_changes_nothing_and_is_named_once(cluster, caplog, text, 
     cluster.step()
     (warning,) = pod.report("warnings")
     assert (pod.flags, cause in warning, [record.problem for record in caplog.records]) == (A, True, [warning])
+    assert pod.gauge == 1
     pod.mount(B)
     cluster.step()
-    assert (pod.flags, pod.report("warnings")) == (B, [])
+    assert (pod.flags, pod.report("warnings"), pod.gauge) == (B, [], 0)
 
 
 def test_doubtful_value_of_a_changed_file_is_named_until_the_next_change(cluster, caplog):
@@ -273,9 +192,10 @@ def test_full_map_takes_what_fits_names_the_rest_and_gets_it_later(cluster):
     cluster.step()
     assert (pod.flags, pod.store.fingerprint()) == (A | {"flags/beta": "false"}, fingerprint)
     assert pod.report("warnings")[0].startswith("the map is too full for SEED_FILE's values of 'flags/large'; ")
+    assert pod.gauge == 1
     pod.api.delete("/map/filler")
     cluster.step()
-    assert (pod.flags["flags/large"], pod.report("warnings")) == ("x" * 5000, [])
+    assert (pod.flags["flags/large"], pod.report("warnings"), pod.gauge) == ("x" * 5000, [], 0)
 
 
 def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
@@ -284,7 +204,7 @@ def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
     cluster.step()
     pod.api.put("/map/flags/beta", b"s3cret")
     pod.api.put("/map/flags/extra", b"on")
-    cluster.wait(600)
+    cluster.wait(200)
     cluster.step()
     for each in (pod, lagging):
         each.api.node.seeds.tick()
@@ -295,7 +215,39 @@ def test_one_note_names_the_file_and_the_changes_by_hand(cluster):
         f"'flags/extra' {by_hand}"
     ]
     assert lagging.report("notes") == [f"the keys under config/ and flags/ follow another {file}"]
-    assert pod.report("warnings") == lagging.report("warnings") == []
+    assert [(each.report("warnings"), each.gauge) for each in (pod, lagging)] == [([], 0)] * 2
+
+
+def test_file_that_another_workload_s_file_has_prevailed_over_for_five_minutes_is_named(cluster, three, caplog):
+    worker = cluster.join(C)
+    cluster.step()
+    cluster.step()
+    cluster.wait(290)
+    cluster.step()
+    assert ([pod.gauge for pod in cluster.pods], caplog.records) == ([0, 0, 0, 0], [])
+    cluster.wait(10)
+    cluster.step()
+    cluster.step()
+    (warning,) = three[0].report("warnings")
+    assert warning.startswith("for over five minutes, the keys under flags/ have followed another SEED_FILE, version ")
+    assert ([pod.gauge for pod in cluster.pods], [each.problem for each in caplog.records]) == (
+        [1, 1, 1, 0],
+        [warning] * 3,
+    )
+    cluster.pods.remove(worker)
+    cluster.step()
+    assert (cluster.flags, [pod.gauge for pod in three]) == (A, [0, 0, 0])
+
+
+def test_mount_that_always_lags_behind_frequent_changes_raises_nothing(cluster, three):
+    for number in range(8):
+        for pod in three[1:]:
+            pod.mount({"flags/number": number})
+        cluster.step()
+        three[0].mount({"flags/number": number + 1})
+        cluster.step()
+        cluster.wait(80)
+    assert [pod.gauge for pod in three] == [0, 0, 0]
 
 
 def test_keys_outside_the_prefixes_stay_initial_values(cluster):

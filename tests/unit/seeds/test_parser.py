@@ -11,6 +11,7 @@ from gossip.seeds.reader import load_seed_file
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 FORM = 'JSON such as {"flags/a": "off", "flags/b": true, "flags/c": 20}'
+YAML = f"it looks like YAML; convert it with `yq -o json FILE`, or write {FORM}"
 
 
 @pytest.mark.parametrize(
@@ -57,16 +58,17 @@ def test_repeated_key_has_its_last_value_and_is_named(tmp_path):
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (b"flags/a: off\n", f"it looks like YAML; write {FORM}"),
-        (b"# flags\r\n\r\nflags:\r\n  a: off\r\n", f"it looks like YAML; write {FORM}"),
-        (b"---\n- a\n", f"it looks like YAML; write {FORM}"),
-        (b"flags/a=off\n", f"it looks like a .env, TOML or properties file; write {FORM}"),
+        (b"flags/a: off\n", YAML),
+        (b"# flags\r\n\r\nflags:\r\n  a: off\r\n", YAML),
+        (b"---\n- a\n", YAML),
+        (b"flags/a=off\n", f"--from-env-file=FILE` as a folder, with SEED_PREFIX, or write {FORM}"),
         (b"flags/a off\n", f"line 1 column 1 (char 0); write {FORM}"),
         (b"", f"it is empty; write {FORM}"),
         (b'["a"]', f"it is no JSON object; write {FORM}"),
         (
             b'{"flags": {"a": true}}',
-            f"""'flags' is an object without "value"; write {FORM}, and an object as a string: "{{\\"a\\": 1}}\"""",
+            """'flags' is an object without "value"; to take its members as the keys, convert the file with """
+            f"""`jq .flags FILE`, or write {FORM}, and an object as a string: "{{\\"a\\": 1}}\"""",
         ),
         (b'{"a": NaN}', "the value of 'a' has a number that is not finite; put the number in quotes"),
         (b'{"a": [1e999]}', "the value of 'a' has a number that is not finite; put the number in quotes"),
@@ -83,7 +85,32 @@ def test_error_shows_the_right_form(tmp_path, content, reason):
 def test_error_for_a_folder_asks_for_a_file(tmp_path):
     with pytest.raises(SettingError) as refused:
         load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path)}))
-    assert str(refused.value).endswith(f"cannot be used: it is a folder; name one file in it, with {FORM}")
+    assert str(refused.value).endswith(
+        f"cannot be used: it is a folder; name one file in it, with {FORM}; if each file is a key, set SEED_PREFIX "
+        "(for import, --seed-prefix)"
+    )
+
+
+def test_keys_with_colons_get_no_advice(tmp_path):
+    ignored = IgnoredInput()
+    seeds = seeds_in(tmp_path, b'{"feature:checkout": true, "limit:max": 20}', ignored)
+    assert (seeds, ignored.recent()) == ({b"feature:checkout": b"true", b"limit:max": b"20"}, [])
+
+
+@pytest.mark.parametrize("typed", ["flags/", " flags/ ", '"flags/"', "flags/\r", "flags/,"])
+def test_prefix_goes_before_each_key(tmp_path, typed):
+    (tmp_path / "file").write_text('{"a": "False", "b/c": {"value": "1"}}')
+    items, problems = load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path / "file"), "SEED_PREFIX": typed}))
+    assert ([*items], problems) == (
+        [b"flags/a", b"flags/b/c"],
+        ["the flag 'a' is the string False, not a boolean; write false"],
+    )
+
+
+@pytest.mark.parametrize(("typed", "advice"), [("a/,b/", "give only one prefix"), ("flags/*", "so write flags/")])
+def test_prefix_is_no_list_and_no_pattern(typed, advice):
+    with pytest.raises(SettingError, match=advice):
+        load_settings({}, {"SEED_PREFIX": typed})
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from gossip.clock import MICROS
-from gossip.store.counters.pn_counter import FOLD_ORIGIN
+from gossip.store.counters.pn_counter import DERIVED_ORIGIN
 from gossip.store.entries.attributes import encode_attributes, replace_expiry
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, make_protocol, make_store, over_the_wire
@@ -29,7 +29,7 @@ def evict(store):
 
 def fold(store):
     """A fold gets its timestamp before it reserves the key, and so before any change that it doesn't include."""
-    store.write_at(NOON + MICROS, FOLD_ORIGIN, {KEY: store.counters.plan_fold(KEY)})
+    store.write_at(NOON + MICROS, DERIVED_ORIGIN, {KEY: store.counters.plan_fold(KEY)})
 
 
 CHANGES = {

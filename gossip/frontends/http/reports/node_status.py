@@ -83,7 +83,7 @@ class NodeStatus:
             "failingPeers": self._list_peers(Health.FAILING),
             "leftPeers": self._list_peers(Health.LEFT),
             "unprotectedLoad": self.keyspace.protection.loads_for_peers(),
-            **self.seeds.managed.stats,
+            **self.seeds.managed.peer_stats,
         }
 
     def _list_peers(self, health: Health) -> str:

@@ -1,0 +1,70 @@
+"""A managed key has the file's value again when a write with a TTL expires, but not after a delete."""
+
+import pytest
+
+from gossip.keyspace.attributes import make_attributes
+from tests.unit.seeds.pods import A, B
+
+
+@pytest.mark.parametrize("has_changed", [False, True], ids=["first file", "changed file"])
+def test_file_s_value_returns_in_each_pod_without_a_sync(cluster, three, has_changed):
+    file = B if has_changed else A
+    for pod in three:
+        pod.mount(file)
+    cluster.step()
+    three[0].api.put("/map/flags/beta?ttl=60", b"kill")
+    three[0].api.put("/map/flags/extra?ttl=60", b"on")
+    cluster.step()
+    assert cluster.flags == file | {"flags/beta": "kill", "flags/extra": "on"}
+    cluster.wait(60)
+    for pod in three:
+        pod.store.remove_expired()
+        cluster.step([pod])
+    assert cluster.flags == file
+    assert ("changed by hand" in three[1].report("notes")[0], three[1].gauge) == (False, 0)
+
+
+@pytest.mark.parametrize("before", ["/map/flags/beta", "/map/flags/beta?ttl=60"])
+def test_deleted_key_stays_deleted_for_days(cluster, three, before):
+    three[0].api.put(before, b"kill")
+    three[0].api.delete("/map/flags/beta")
+    for seconds in (1, 120, 3 * 86400):
+        cluster.wait(seconds)
+        for pod in three:
+            pod.store.remove_expired()
+        cluster.step()
+        assert cluster.flags == {"flags/limit": "low", "flags/old": "on"}
+
+
+@pytest.mark.parametrize(("method", "value"), [("PUT", "kill"), ("DELETE", None)])
+def test_expiry_in_a_cut_off_pod_undoes_no_later_decision(cluster, three, method, value):
+    three[0].api.put("/map/flags/beta?ttl=60", b"for a minute")
+    cluster.step()
+    three[1].api.request(method, "/map/flags/beta", value and value.encode())
+    cluster.wait(60)
+    cluster.step(three[:1])
+    assert three[0].flags == A
+    cluster.step()
+    assert cluster.flags.get("flags/beta") == value
+
+
+def test_file_s_value_returns_after_the_eviction_of_a_redis_client_s_value(cluster):
+    pod = cluster.start(A)
+    pod.store.write(b"flags/beta", b"kill", make_attributes(cluster.now + 10**9, evictable=True))
+    cluster.step()
+    assert pod.flags["flags/beta"] == "kill"
+    pod.store.flush_cache()
+    pod.store.remove_expired()
+    cluster.step()
+    assert pod.flags == A
+
+
+def test_returned_value_is_modified_for_a_cache_and_is_no_replication_lag(cluster):
+    pod = cluster.start(A)
+    pod.api.put("/map/flags/beta?ttl=60", b"kill")
+    date = dict(pod.api.get("/map/flags/beta").headers)["Last-Modified"]
+    assert pod.api.get("/map/flags/beta", If_Modified_Since=date).status == 304
+    cluster.wait(60)
+    cluster.step()
+    response = pod.api.get("/map/flags/beta", If_Modified_Since=date)
+    assert (response.status, b"".join(response.body), pod.store.replication_lag.total_micros) == (200, b"on", 0)
