@@ -48,6 +48,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.store.store import Store
+from gossip.sync.blind_deletes import BlindDeletes
 from gossip.sync.peers.membership import Membership
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
@@ -116,14 +117,23 @@ class _Running:
 class Scheduler:
     """Runs the atomic commands of this node's clients. Only one thread calls `step`; other methods are thread-safe."""
 
-    def __init__(self, store: Store, peers: Membership, protocol: PeerProtocol, environment: Environment) -> None:
+    def __init__(
+        self,
+        store: Store,
+        peers: Membership,
+        protocol: PeerProtocol,
+        blind_deletes: BlindDeletes,
+        environment: Environment,
+    ) -> None:
         """Assembles the parts of this package."""
         now, rng = environment.now, environment.rng
         reservations, turns = Reservations(now), Turns(store.node_id, now)
         participant = Participant(
             store, reservations, turns, protocol, environment.mutex, self.on_release, environment.consents
         )
-        self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
+        self.node = node = LocalNode(
+            store, peers, reservations, turns, participant, blind_deletes, environment.isolate, now, rng
+        )
         self.folder = Folder(store, peers, self.submit, now, rng)
         self._protocol = protocol
         self._environment = environment
@@ -386,7 +396,9 @@ class Scheduler:
                 for start in range(0, len(deletes.remaining), MAX_BATCH_KEYS):
                     keys = deletes.remaining[start : start + MAX_BATCH_KEYS]
                     with self.node.isolate(keys):
+                        stamp = self.node.store.issue_timestamp()
                         self.node.store.delete(keys)
+                        self.node.blind_deletes.write(keys, stamp)
         finally:
             self._deleted_locally.append(deletes.job)
             self._environment.wake()

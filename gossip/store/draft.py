@@ -84,7 +84,7 @@ class Draft:
     def __init__(self, store: Store, keys: Iterable[bytes], stamp: UnixMicros) -> None:
         """Takes a snapshot of the keys. `stamp` is the timestamp for the commands' writes."""
         self._store = store
-        self._stamp = stamp
+        self.stamp = stamp
         self._now = store.clock.wall()
         self._keys = {key: self._read(key) for key in keys}
         self._written_keys: dict[bytes, None] = {}
@@ -98,6 +98,10 @@ class Draft:
         """The keys that the current command has used although the snapshot lacked them."""
         self.only_deleted_keys: dict[bytes, None] = {}
         """The keys that the current command has deleted, and has not used in any other way."""
+        self._absent_deletes: list[bytes] = []
+        """The keys that the commands have deleted while they had no value, and that may need a blind tombstone."""
+        self._earlier_absent_deletes = 0
+        """How many of `_absent_deletes` are from before the current command."""
         self._droppable_keys: set[bytes] = set()
         """The keys that the current command has passed to `write_droppable`."""
         self._command_has_read = False
@@ -186,7 +190,7 @@ class Draft:
         state = self._use(key, condition)
         if self._written_bytes + len(value) - _item_bytes(state) > self._store.limits.store_bytes:
             raise StoreFull
-        entry = Entry(self._stamp, self._store.node_id, value, attributes)
+        entry = Entry(self.stamp, self._store.node_id, value, attributes)
         self._overwrite(key, state, entry)
         return entry, state.entry is None
 
@@ -201,8 +205,8 @@ class Draft:
     def _drop(self, key: bytes) -> None:
         self._set(key, _Key(None, False, self._keys[key].written_at, (None, b""), is_dropped=True))
 
-    def delete(self, key: bytes) -> bool:
-        """Deletes the key. Returns whether it had a value."""
+    def delete(self, key: bytes, may_be_blind: bool = True) -> bool:
+        """Deletes the key. Returns whether it had a value. If not, and it `may_be_blind`, see `absent_deletes`."""
         is_only_use = key not in self._before or key in self.only_deleted_keys
         if key in self._keys:
             state = self._use(key)
@@ -215,6 +219,8 @@ class Draft:
                 self._set(key, _DELETED)
         if is_only_use:
             self.only_deleted_keys[key] = None
+        if may_be_blind and not had_value:
+            self._absent_deletes.append(key)
         return had_value
 
     def _overwrite(self, key: bytes, state: _Key, entry: Entry | None) -> None:
@@ -243,7 +249,7 @@ class Draft:
             raise OutOfRange
         # The total gets a new timestamp, so that a later command's condition on the old version fails.
         total, kept = b"%d" % (number + amount), state.entry.attributes if state.entry else attributes
-        entry, replays, increment = Entry(self._stamp, self._store.node_id, total, kept), state.replays, amount
+        entry, replays, increment = Entry(self.stamp, self._store.node_id, total, kept), state.replays, amount
         if replays and isinstance(last := replays[-1], _Increment) and last.attributes == attributes:
             replays, increment = replays[:-1], last.amount + amount
         replays += (_Increment(increment, attributes),)
@@ -289,6 +295,7 @@ class Draft:
         self._seed, self._rng, self.command_work = seed, None, 0
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
         self._droppable_keys, self._command_has_read = set(), False
+        self._earlier_absent_deletes = len(self._absent_deletes)
 
     @property
     def rng(self) -> random.Random:
@@ -306,6 +313,7 @@ class Draft:
             self._set(key, state)
         for key in self.other_keys:
             del self._keys[key]
+        del self._absent_deletes[self._earlier_absent_deletes :]
         self.command_has_written = False
 
     def undo_keys(self, keys: Iterable[bytes]) -> None:
@@ -337,7 +345,7 @@ class Draft:
 
     def is_overtaken(self, key: bytes) -> bool:
         """Whether a key of the snapshot was written later than the draft's timestamp, so that a write would lose."""
-        return self._keys[key].written_at >= self._stamp
+        return self._keys[key].written_at >= self.stamp
 
     @property
     def command_is_overtaken(self) -> bool:
@@ -374,6 +382,10 @@ class Draft:
         """Whether any command has changed any key."""
         return any(state.is_changed for state in self._keys.values())
 
+    def absent_deletes(self) -> list[bytes]:
+        """Returns the keys that were deleted while they had no value, and not written since. `apply` ignores them."""
+        return [key for key in self._absent_deletes if key in self._keys and not self._keys[key].item]
+
     @property
     def is_outdated(self) -> bool:
         """Whether the commands must run again, because they add to or renew a value that has vanished since."""
@@ -392,9 +404,9 @@ class Draft:
                 (folds if state.is_fold else dropped if state.is_dropped else items)[key] = state.item
         replayed = {key: state for key, state in self._keys.items() if state.replays}
         with self._store.capacity.checked_once(self._sizes(), items):
-            self._store.write_at(self._stamp, self._store.node_id, items)
+            self._store.write_at(self.stamp, self._store.node_id, items)
             if folds:
-                self._store.write_at(self._stamp, DERIVED_ORIGIN, folds)
+                self._store.write_at(self.stamp, DERIVED_ORIGIN, folds)
             if dropped:
                 self._store.drop_writes(dropped)
             for key, state in replayed.items():
@@ -438,7 +450,7 @@ class Draft:
         def is_same_value(entry: Entry | None) -> bool:
             nonlocal expires_at
             expires_at = entry.expires_at if entry else 0
-            is_overwritten = store.counters.written_at(key) > max(state.written_at, self._stamp)
+            is_overwritten = store.counters.written_at(key) > max(state.written_at, self.stamp)
             return not is_overwritten and (entry is not None or not needs_value)
 
         with suppress(ConditionFailed, NotAnInteger, OutOfRange):

@@ -130,7 +130,9 @@ class FeatureHooks(Hooks):
         elif key.startswith(FLAG_PREFIX):
             self._flags.on_change(key, old, new)
         self._listing.on_change(key, old, new)
-        self._changes.on_change(key, old, new)
+        # A tombstone for a key without a value, such as a blind one, shows watchers nothing. A counter needs no entry.
+        if (new and new.value is not None) or (old and old.value is not None) or key in self._counter_keys:
+            self._changes.on_change(key, old, new)
         # The counters may change shards, and watchers must see those changes after the change that caused them.
         self._counters.on_change(key, old, new)
         for listener in self._listeners:

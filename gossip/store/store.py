@@ -30,8 +30,8 @@ from gossip.store.entries.attributes import (
     is_flushable,
     replace_expiry,
 )
-from gossip.store.entries.entry import NEVER, REVISED_SEED_TIME, SEED_TIME, Condition, Entry, effective_expiry, last_use
-from gossip.store.entries.tombstone_rules import as_successor, encode_deleted
+from gossip.store.entries.entry import REVISED_SEED_TIME, SEED_TIME, Condition, Entry, effective_expiry, last_use
+from gossip.store.entries.tombstone_rules import PERMANENT_TOMBSTONE, as_successor, encode_deleted
 from gossip.store.errors import ConditionFailed, IsCounter, StoreDraining
 from gossip.store.extension import ExtensionSlot
 from gossip.store.features import ChangeListener, FeatureHooks
@@ -51,8 +51,6 @@ from gossip.store.retention.tombstones import Tombstones
 from gossip.store.retention.ttl import BaseMissing, TtlChanger
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits, Table
 
-_PERMANENT_TOMBSTONE = encode_attributes(NEVER)
-"""Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
 _DROPPED_TOMBSTONE = encode_attributes(expiry=1, flags=0)
 """Attributes of a cache entry that has expired long ago. Its tombstone is kept only until all nodes have it."""
 
@@ -332,22 +330,16 @@ class Store:
         self.table.hooks.after_change()
         return visible
 
-    def delete(
-        self, keys: Collection[bytes], condition: Condition | None = None, unseen: bool = False, by_client: bool = True
-    ) -> int:
+    def delete(self, keys: Collection[bytes], condition: Condition | None = None, by_client: bool = True) -> int:
         """Writes a tombstone for each key that has a value, and returns the number of tombstones.
 
-        With `unseen`, keys without a value get a tombstone as well, because a peer may have a value. Unless the delete
-        is `by_client`, an idle node stays idle. Raises StoreFull, StoreDraining or ConditionFailed.
+        Unless the delete is `by_client`, an idle node stays idle. Raises StoreDraining or ConditionFailed.
         """
         table = self.table
         with self.lock:
             if self.table.is_draining:
                 raise StoreDraining
-            visible = self._check_condition(keys, condition)
-            deleted = [key for key, entry in visible.items() if entry or unseen]
-            if unseen:
-                self._check_writable({key: (None, b"") for key in deleted if table.find(key) is None})
+            deleted = [key for key, entry in self._check_condition(keys, condition).items() if entry]
             for key in deleted:
                 table.write(key, value=None, attributes=self._tombstone_attributes(key, table.find(key)))
             if deleted and by_client:
@@ -381,7 +373,7 @@ class Store:
 
     def _tombstone_attributes(self, key: bytes, old: Entry | None) -> bytes:
         if key in self.tombstones.seeded_keys:
-            return _PERMANENT_TOMBSTONE
+            return PERMANENT_TOMBSTONE
         return encode_deleted(old, self.expiry.last_expiry(key, old))
 
     def flush_cache(self) -> None:

@@ -7,6 +7,7 @@ from gossip.context import Context
 from gossip.net.blocking import give_way
 from gossip.pubsub.broker import Broker
 from gossip.store.store import Store
+from gossip.sync.blind_deletes import BlindDeletes
 from gossip.sync.bootstrap.phases import Bootstrap
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
@@ -56,6 +57,7 @@ class SyncLayer:
             peers, discoveries, ready_pods, running_time, threads, settings.is_strict, restraint, renames
         )
 
+        self.blind_deletes = BlindDeletes(store, peers, bootstrap)
         self.metadata = Metadata(store, bootstrap, settings)
         self.protocol = protocol = PeerProtocol(store, self.metadata, rng, network.message_budget)
         self.broker = Broker(
@@ -96,6 +98,7 @@ class SyncLayer:
             self._ready_pods.stop(timeout=0)  # only the first copy is strict
         self.bootstrap.reads.end_overdue_hold()
         self.metadata.staleness.tick()
+        self.blind_deletes.tick()
         self.stranded.check()
         self.broker.tick()
 

@@ -63,47 +63,47 @@ def test_life_passes_but_not_with_a_planted_fault(fault, monkeypatch):
 
 
 def test_value_that_a_successor_expires_by_its_wrong_clock_is_no_failed_handover():
-    life = Life(3599)  # the clock jumps between the handover and the exit
+    life = Life(3599, users_roam=False)  # the clock jumps between the handover and the exit
     assert not life.run()
     assert Excuse.EXPIRY_BY_OWN_CLOCK in life.excuses
 
 
 def test_verdict_by_the_watermark_of_another_map_loses_no_write():
-    life = Life(10118)  # two paused pods return, and one first meets a pod that has started alone
+    life = Life(10118, users_roam=False)  # two paused pods return, and one first meets a pod that has started alone
     assert not life.run()
     assert life.excuses == {Excuse.START_BEHIND_SILENCE, Excuse.WATERMARK_OF_OTHER_MAP}
 
 
 def test_verdict_for_deletes_that_have_passed_two_syncs_is_not_needless():
-    life = Life(20319)  # the pod in between has only answered both syncs
+    life = Life(20319, users_roam=False)  # the pod in between has only answered both syncs
     assert (life.run(), life.excuses) == (None, set())
 
 
 def test_sync_with_refused_entries_joins_a_pod_to_the_side_of_a_wrong_clock():
-    life = Life(20931)
+    life = Life(20931, users_roam=False)
     assert not life.run()
     assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
 
 
 def test_repair_by_a_shared_wrong_clock_excuses_a_shortened_ttl():
-    life = Life(32782)  # the clock is ahead twice, and has no witness in between
+    life = Life(32782, users_roam=False)  # the clock is ahead twice, and has no witness in between
     assert not life.run()
     assert Excuse.GROUP_WITH_WRONG_CLOCK in life.excuses
 
 
 def test_renewal_survives_at_a_peer_that_has_renewed_the_value_for_longer():
-    assert not Life(31176).run()
+    assert not Life(31176, users_roam=False).run()
 
 
 def test_crash_after_two_handovers_is_a_crash_of_the_last_holder():
-    life = Life(31805)
+    life = Life(31805, users_roam=False)
     assert not life.run()
     assert Excuse.CRASH_OF_LAST_HOLDER in life.excuses
 
 
 def test_earlier_wrong_clock_does_not_excuse_a_returning_key(monkeypatch):
     FAULTS["no_staleness"](monkeypatch.setattr)
-    life = Life(539)
+    life = Life(539, users_roam=False)
     assert life.run().check == "resurrection"
     assert any("has its clock moved" in line for line in life.history)
 

@@ -21,12 +21,13 @@ from gossip.store.counters.pn_counter import (
     client_key,
     decode_shard,
     encode_shard,
-    follow_ttl_change,
+    follow_plain,
     is_fold,
     is_orphan,
     superseded_shard,
 )
 from gossip.store.counters.rate_limits import RateLimits, SharedHits
+from gossip.store.entries.attributes import blind_mark_of
 from gossip.store.entries.entry import INTERNAL, NEVER, Entry, has_value, write_of
 from gossip.store.entries.tombstone_rules import add_shadowed_expiry, as_successor
 from gossip.store.merge import newest
@@ -157,7 +158,7 @@ class CounterBuffer:
         lacks_base = plain is None or plain.write_id < shard.base.write_id
         if shard.revision and lacks_base and self.shards.is_ahead(name, shard, plain):
             return None
-        followed = follow_ttl_change(shard, plain, now) if plain and has_value(plain, now) else None
+        followed = follow_plain(shard, plain, now) if plain else None
         return newest(entry, encode_shard(followed)) if followed else entry
 
     def reconcile(self, name: bytes) -> None:
@@ -169,7 +170,7 @@ class CounterBuffer:
         table, plain = self._table, self._table.find(name)
         if plain is None or self._is_rebasing:
             return
-        self._follow_ttl_change(name, plain)
+        self._follow_plain(name, plain)
         if plain.value is None:
             self._drop_evicted_shards(name, plain)
         superseded = self.shards.superseded_keys(name, plain, MAX_SUPERSEDED_AT_ONCE)
@@ -212,19 +213,19 @@ class CounterBuffer:
             if shard.base.write_id == tombstone.write_id and is_orphan(shard, tombstone) and self._table.find(key):
                 self._table.set(key, None)
 
-    def _follow_ttl_change(self, name: bytes, plain: Entry) -> None:
+    def _follow_plain(self, name: bytes, plain: Entry) -> None:
         """Gives the shards of the counter `name` the TTL of `plain`.
 
-        If `plain` is a revision of their base, they are rebased, or they would seem superseded and drop out of the
-        total.
+        If `plain` is a revision of their base, or a blind tombstone before their last increment, they are rebased, or
+        they would seem superseded and drop out of the total.
         """
         table, now = self._table, self._table.clock.wall()
-        if not plain.attributes or not has_value(plain, now):
+        if not plain.attributes or not (has_value(plain, now) or blind_mark_of(plain.attributes) is not None):
             return
         self._is_rebasing = True
         try:
             for key, shard in [*self.shards.shards_of(name).items()]:
-                if followed := follow_ttl_change(shard, plain, now):
+                if followed := follow_plain(shard, plain, now):
                     entry = encode_shard(followed)
                     table.clock.observe(entry.stamp)
                     table.set(key, entry)

@@ -28,6 +28,8 @@ Invariants:
   the revision as its base, is bound to it, and its timestamp grows by one per revision. So all nodes make the same
   entry, the shards of a node keep their order, and the entry beats the tombstone that an earlier release makes for the
   shard.
+- Blind tombstones spare later increments: their node has not seen the counter (`gossip.sync.blind_deletes`). So a shard
+  whose last increment is later is rebased onto the tombstone, with its whole amount, and keeps its expiry.
 - Folds: the plain entry of a fold has the origin `DERIVED_ORIGIN` (see `gossip.atomic.folding`). The shards that a fold
   supersedes leave no tombstones, which would pile up with each replaced pod. All nodes have taken part in the fold, and
   the plain entry supersedes a late copy of a shard as well. A node that learns of a fold from before its own start adds
@@ -47,6 +49,7 @@ from gossip.clock import MICROS, HybridClock, UnixMicros
 from gossip.store.entries.attributes import (
     PERSISTENT,
     REBASES,
+    blind_mark_of,
     encode_attributes,
     encode_revision,
     expiry_of,
@@ -221,13 +224,27 @@ def is_superseded_shard(key: bytes, entry: Entry) -> bool:
     return entry.origin == MAX_ORIGIN and entry.value is None and not entry.attributes and key[0] == INTERNAL
 
 
-def follow_ttl_change(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:
-    """Returns the shard updated for a TTL change of `plain`, which must be live; None if the shard needs no update."""
+def follow_plain(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:
+    """Returns the shard updated for a TTL change of `plain`, or for a blind tombstone; None if it needs no update."""
+    if not has_value(plain, now):
+        return _outlive_blind_tombstone(shard, plain)
     if shard.base.write_id != plain.write_id:
         return _rebase(shard, plain, now)
     if not shard.is_bound or not _expires_early(shard.expiry, expiry_of(plain.attributes), now):
         return None
     return _bind(shard, plain)
+
+
+def _outlive_blind_tombstone(shard: CounterShard, plain: Entry) -> CounterShard | None:
+    last_delete = blind_mark_of(plain.attributes)
+    # A blind tombstone may have replaced an ordinary one, which must still supersede the shards before it.
+    if last_delete is None or shard.base.stamp < last_delete or shard.base.write_id >= plain.write_id:
+        return None
+    if shard.original_write[0] <= plain.stamp:
+        return None
+    (stamp, node_id), base = shard.write, Base(plain.stamp, plain.origin, shard.base.tag)
+    is_flushable = shard.persistent or shard.is_cached
+    return CounterShard(shard.amount, base, shard.expiry, (stamp + 1, node_id), persistent=is_flushable, rebases=True)
 
 
 def _rebase(shard: CounterShard, plain: Entry, now: UnixMicros) -> CounterShard | None:

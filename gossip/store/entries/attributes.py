@@ -32,6 +32,7 @@ _VERSION = 5  # a mask that is XORed into the version that clients see (8 bytes)
 _PERSISTENT = 6  # no content; see `PERSISTENT`
 _REVISION = 7  # the revision number (4 bytes)
 _REBASES = 8  # no content; see `REBASES`
+_BLIND = 9  # marks a blind tombstone: the timestamp of the last delete of its key that was not blind (8 bytes)
 
 _ATTRIBUTE = struct.Struct(">BH")
 """The header of an attribute: (tag, length of the content)."""
@@ -51,6 +52,7 @@ _FLAGS_BYTES = _ATTRIBUTE.size + _FLAGS.size
 _REVISION_HEAD = _ATTRIBUTE.pack(_REVISION, _REVISION_NUMBER.size)
 _EXPIRY_HEAD = _ATTRIBUTE.pack(_EXPIRY, _MICROS.size)
 _SHADOWED_HEAD = _ATTRIBUTE.pack(_SHADOWED_EXPIRY, _MICROS.size)
+_BLIND_HEAD = _ATTRIBUTE.pack(_BLIND, _MICROS.size)
 _CACHE_SIZES = _FLAGS.size, _FLAGS.size + _MICROS.size
 _CACHE_HEADS = _FLAGS_HEAD, _FLAGS_AND_USE_HEAD = tuple(_ATTRIBUTE.pack(_CACHE, size) for size in _CACHE_SIZES)
 _FLAGS_HEAD_AT_END = slice(-_FLAGS_BYTES, -_FLAGS.size)
@@ -273,6 +275,17 @@ def replace_shadowed_expiry(attributes: bytes, expiry: UnixMicros) -> bytes:
     """Returns the attributes with this shadowed expiry at their end. Drops malformed attributes."""
     others = [(tag, content) for tag, content in _decode_attributes(attributes) if tag != _SHADOWED_EXPIRY]
     return _join(others) + _SHADOWED_HEAD + _MICROS.pack(expiry)
+
+
+def encode_blind_mark(last_delete: UnixMicros) -> bytes:
+    """Returns the attribute of a blind tombstone. `last_delete` is 0 if the key's last delete is unknown."""
+    return _BLIND_HEAD + _MICROS.pack(last_delete)
+
+
+def blind_mark_of(attributes: bytes) -> UnixMicros | None:
+    """Returns the argument of `encode_blind_mark`; None unless these are a blind tombstone's attributes."""
+    content = _find(attributes, _BLIND, _MICROS.size) if _BLIND_HEAD in attributes else b""
+    return int.from_bytes(content, "big") if content else None
 
 
 def inherits_nothing(attributes: bytes, old: bytes) -> bool:

@@ -17,7 +17,9 @@ shadowed expiry, and its key leaves no tombstone.
 from gossip.clock import MICROS, UnixMicros
 from gossip.store.entries.attributes import (
     MAX_ATTRIBUTES_BYTES,
+    blind_mark_of,
     encode_attributes,
+    encode_blind_mark,
     expiry_of,
     flags_of,
     replace_expiry,
@@ -36,6 +38,9 @@ expired.
 
 A briefly partitioned node may extend that value's TTL, and the tombstone must still exist when the node returns.
 """
+
+PERMANENT_TOMBSTONE = encode_attributes(NEVER)
+"""Attributes of a tombstone that tombstone GC never drops: its age counts from its expiry, which never comes."""
 
 
 # Recording the shadowed expiry
@@ -101,6 +106,17 @@ def encode_deleted(old: Entry | None, expiry: UnixMicros) -> bytes:
     """Returns the attributes for the tombstone that deletes `old`. `expiry` is the last expiry of the key's values."""
     encoded = encode_shadowed_expiry(expiry)
     return encoded + encode_attributes(flags=0) if old and _is_only_cache(old) else encoded
+
+
+def encode_blind(old: Entry | None, is_permanent: bool) -> bytes:
+    """Returns the attributes for a blind tombstone (`gossip.sync.blind_deletes`) that replaces `old`.
+
+    It has no shadowed expiry, because the values that it may hide are unknown.
+    """
+    last_delete = blind_mark_of(old.attributes) if old else 0
+    if old and last_delete is None:
+        last_delete = old.stamp if old.value is None and not is_from_expiry(old) else 0
+    return (PERMANENT_TOMBSTONE if is_permanent else b"") + encode_blind_mark(last_delete or 0)
 
 
 def eviction_tombstone(evicted: Entry) -> Entry | None:

@@ -136,8 +136,8 @@ class Membership:
         majorities."""
         self._logged_as_down: BoundedDict[Address, bool] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The removed addresses whose last log line says that they are failing or have left."""
-        self._former_peer_may_run_until = -math.inf
-        """The monotonic time until which a peer that no longer counts may still run: it has vanished, or is leaving."""
+        self._vanished_peer_may_run_until = self._leaving_peer_may_run_until = -math.inf
+        """The monotonic times until which a peer that no longer counts may still run."""
         self._is_isolated = False
         """Whether this node has logged that all its peers stopped answering without leaving. Reset by the next
         answer."""
@@ -227,7 +227,12 @@ class Membership:
         """Returns whether this node reaches each peer that may have writes of its own: all peers are healthy, none is
         leaving, and none has vanished within `VANISHED_SECONDS`."""
         view = self.view()
-        return view.healthy >= view.possibly_running and self._now() > self._former_peer_may_run_until
+        former_peer_may_run_until = max(self._vanished_peer_may_run_until, self._leaving_peer_may_run_until)
+        return view.healthy >= view.possibly_running and self._now() > former_peer_may_run_until
+
+    def misses_peer(self) -> bool:
+        """Returns whether a peer may be running, but fails or has vanished. Cheap enough to call for each write."""
+        return self.view().misses_peer or self._now() < self._vanished_peer_may_run_until
 
     def node_count(self) -> int:
         """Returns the number of this node and its peers that count for a majority and may be running."""
@@ -319,7 +324,7 @@ class Membership:
 
     def leaving(self, address: Address, node_id: int | None) -> None:
         """Records that the node `node_id` at the address is leaving, but still runs."""
-        self._assume_peer_runs_for(LEAVING_SECONDS)
+        self._leaving_peer_may_run_until = self._now() + LEAVING_SECONDS
         self._update_member(address, lambda peer: peer.leaving(node_id, self._now()))
 
     def note_phase(self, node_id: int, is_copying: bool) -> None:
@@ -348,7 +353,7 @@ class Membership:
             # Fast path: the sender is already recorded as alive.
             return
         if sender.leaving:  # its address may be removed already
-            self._assume_peer_runs_for(LEAVING_SECONDS)
+            self._leaving_peer_may_run_until = self._now() + LEAVING_SECONDS
         if removed := view.removed_by_node.get(sender.node_id):
             self._heard_from_removed(sender, removed)
             view = self.view()
@@ -440,7 +445,7 @@ class Membership:
                     if peer.node_id is not None and peer.failed_since_answer and peer.state is not State.LEFT:
                         self._removed[address] = peer
                     if peer.node_id is not None and not peer.is_dead_or_left:
-                        self._assume_peer_runs_for(VANISHED_SECONDS)
+                        self._vanished_peer_may_run_until = now + VANISHED_SECONDS
                     continue
                 change_times.append(peer.unlisted_since + KEEP_UNLISTED_SECONDS)
             if peer.failures:
@@ -463,10 +468,6 @@ class Membership:
     def _remove(self, address: Address) -> None:
         if (peer := self._peers.pop(address, None)) and health.is_logged_as_down(peer):
             self._logged_as_down[address] = True
-
-    def _assume_peer_runs_for(self, seconds: float) -> None:
-        with self._lock:
-            self._former_peer_may_run_until = max(self._former_peer_may_run_until, self._now() + seconds)
 
     def _expire_removed(self, now: float, is_dns_current: bool) -> list[float]:
         """Forgets the failed peers that were dropped from the peer list, once they should no longer count in the

@@ -166,6 +166,11 @@ class MembershipView:
         return _count_nodes({at: peer for at, peer in peers.items() if peer.node_id not in self.copying})
 
     @cached_property
+    def misses_peer(self) -> bool:
+        """Whether requests fail to a peer that may be running, and so may take writes that this node doesn't get."""
+        return any(map(_may_run_unreached, self._counting.values()))
+
+    @cached_property
     def _counting(self) -> dict[Address, Member]:
         return {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT} | self.removed
 
@@ -191,6 +196,14 @@ class MembershipView:
     def removed_by_node(self) -> Mapping[int | None, list[Address]]:
         """The addresses of removed peers that still count for majorities, by node ID."""
         return _group((peer.node_id, address) for address, peer in self.removed.items())
+
+
+def _may_run_unreached(peer: Member) -> bool:
+    if peer.was_heard:
+        return bool(peer.fault)  # even a refused connection may come from a firewall
+    # Nothing listens at an unused port in a list, or in a pod that is about to start.
+    is_overdue = peer.failing_seconds >= NEW_POD_SECONDS and not peer.has_left
+    return peer.state is not State.DEAD and (bool(peer.fault) or is_overdue)
 
 
 def _count_nodes(peers: dict[Address, Member]) -> int:

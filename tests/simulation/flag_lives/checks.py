@@ -9,13 +9,14 @@ from typing import NamedTuple
 
 from tests.simulation.lives.checks import Violation
 
-AT_ONCE_SECONDS = 1
-"""Pods that apply the same file within this time haven't heard of each other, and count once."""
+ROUND_SECONDS = 5
+"""The pods' GOSSIP_INTERVAL. Pushes carry the writes, and each round takes time to simulate."""
 
 
 class Excuse(Enum):
     """The causes for which a check may fail, in the words of docs/internals/mechanisms.md."""
 
+    SAME_FILE_AT_ONCE = "Pods that get a file within one gossip round may each apply it"
     FILE_WITHOUT_POD = "With generated ConfigMaps, the applied file gives way if no running pod has it for 15 s"
     UNSEEN_ROLLBACK = "A release stays an ancestor if its rollback doesn't bring an ancestor back"
 
@@ -83,7 +84,9 @@ class Checks:
         """A file is applied at most once for each order."""
         name, now = name_of(flags_of(sidecar)), self._timeline.now
         (last_name, last_time), self._last_application = self._last_application, (name, now)
-        if name != last_name or now - last_time > AT_ONCE_SECONDS:
+        if name == last_name and now - last_time <= ROUND_SECONDS:
+            self.excuses.add(Excuse.SAME_FILE_AT_ONCE)
+        else:
             self._applications[name] += 1
         if self._applications[name] <= [*map(name_of, self._orders)].count(name):
             return

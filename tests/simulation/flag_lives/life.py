@@ -8,7 +8,7 @@ from itertools import count
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.simulation.flag_lives.checks import Checks, name_of
+from tests.simulation.flag_lives.checks import ROUND_SECONDS, Checks, name_of
 from tests.simulation.flag_lives.kubernetes import MountingDeployment
 from tests.simulation.lives.checks import Violation
 from tests.simulation.lives.network import Network
@@ -68,7 +68,7 @@ class FlagLife(logging.Handler):
     def _install(self, folder):
         settings = settings_with(
             BOOTSTRAP_POLICY="strict",
-            GOSSIP_INTERVAL="5",  # pushes carry the writes, and each round takes time to simulate
+            GOSSIP_INTERVAL=str(ROUND_SECONDS),
             MANAGED_PREFIXES="flags/",
             cluster_name="shop",
             service_dns_name="peers",

@@ -5,6 +5,7 @@ import gc
 import sys
 import time
 from collections import Counter
+from functools import partial
 from multiprocessing import Pool
 
 from tests.simulation.lives.excuses import report
@@ -12,8 +13,8 @@ from tests.simulation.lives.life import Life
 from tests.simulation.lives.planted import FAULTS
 
 
-def verdict(seed):
-    life = Life(seed)
+def verdict(users_roam, seed):
+    life = Life(seed, users_roam)
     violation = life.run()
     return violation and f"seed {seed}: {violation}", life.excuses
 
@@ -30,17 +31,18 @@ def main():
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.lives", description=__doc__)
     parser.add_argument("seeds", help="one seed, such as 7, or a range, such as 0-999")
     parser.add_argument("--fault", choices=FAULTS, help="plant this fault in the product")
+    parser.add_argument("--no-roaming", action="store_true", help="let users use only the keys that their pod has")
     options = parser.parse_args()
     first, _, last = options.seeds.partition("-")
     if not last:
         prepare(options.fault)
-        life = Life(int(first))
+        life = Life(int(first), not options.no_roaming)
         violation = life.run()
         print(*life.history, sep="\n")
         return 1 if violation else 0
     seeds, failures, excuses = range(int(first), int(last) + 1), 0, Counter()
     with Pool(initializer=prepare, initargs=[options.fault]) as pool:
-        for line, used in pool.imap(verdict, seeds, chunksize=5):
+        for line, used in pool.imap(partial(verdict, not options.no_roaming), seeds, chunksize=5):
             excuses.update(used)
             if line:
                 failures += 1

@@ -5,6 +5,9 @@
 - A `session` has a TTL, from its write or from a second command. Clients renew the oldest, and the others expire.
 - A `setting` is overwritten.
 
+*Roaming* users go to any pod, and don't know which keys it has, or whether it is ready. They also overwrite and delete
+sessions, and delete settings. Other users stay with a pod, and use only the keys that it has.
+
 A *crowd* has more sessions than the quotas of a small map, for tombstones and for renewals.
 """
 
@@ -20,12 +23,14 @@ CROWD_SESSIONS = 80
 STEP_SECONDS = 3
 """Mean time between two requests of a pod's users."""
 YEAR_SECONDS = 365 * 86400
+SAME_INSTANT_SECONDS = 0.001
+"""Of two writes at the same instant, either may win. No user gets from one pod to another so fast."""
 
 
 class Application:
-    """Writes to the sidecars' stores, and tells the checks."""
+    """Writes to the sidecars, without waiting for acks, and tells the checks."""
 
-    def __init__(self, rng, checks, survival, machines, note, session_seconds, has_sticky_users):
+    def __init__(self, rng, checks, survival, deletes, machines, note, session_seconds, has_sticky_users, users_roam):
         """In a long fault, both sides would delete the same keys, unless users stay with one machine."""
         self.uses_tokens = True
         self.is_busy = False
@@ -34,14 +39,18 @@ class Application:
         """The pod that no user reaches."""
         self._rng, self._checks, self._survival, self._machines, self._note = rng, checks, survival, machines, note
         self._session_seconds, self._has_sticky_users = session_seconds, has_sticky_users
+        self._deletes = deletes
         self._sets_ttl_later = rng.random() < 0.3
         self._numbers = count(1)
-        self._sessions = []
-        self._overwritten_at = 0
+        self._users_roam = users_roam
+        self._sessions, self._tokens = [], []
+        self._written_at = self._overwritten_at = 0
 
     def run(self, sidecar):
         while not sidecar.pod.is_ready:
             sidecar.sleep(0.5)
+            if self._users_roam and sidecar.pod.restarts > 1 and self._rng.random() < 0.2:
+                self._delete_any_key(sidecar)  # the application outlasts a crash of its sidecar
         checks = self._checks
         if not checks.maps_of(sidecar) and sidecar.bootstrap.reads.is_open and not sidecar.store.draining:
             checks.maps.append({self._create(sidecar, "lasting") for _ in range(FOUNDING_KEYS)})
@@ -50,10 +59,8 @@ class Application:
             self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(checks.maps_of(sidecar))))}")
         sidecar.new_thread("settings", partial(self._overwrite_settings, sidecar)).start()
         while not sidecar.pod.is_terminating:
-            if self.uses_tokens and sidecar.pod is not self.idle_pod:
-                self._replace_token(sidecar)
-            if sidecar.bootstrap.reads.is_open and sidecar.pod is not self.idle_pod:
-                self._use_sessions(sidecar)
+            if sidecar.pod is not self.idle_pod:
+                (self._roam if self._users_roam else self._stay)(sidecar)
             sidecar.sleep(self._rng.uniform(0, 2 * STEP_SECONDS))
 
     def delete_many_keys(self, sidecar):
@@ -70,17 +77,48 @@ class Application:
 
     def renew(self, sidecar, keys, ttl):
         for key in keys:
-            self._survival.write(sidecar, key, partial(sidecar.store.set_expiry, key, _expiry(sidecar, ttl)))
+            self._survival.renew(sidecar, key, partial(sidecar.store.set_expiry, key, _expiry(sidecar, ttl)))
 
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
             key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
             is_due = (self.is_busy or self._rng.random() < 0.02) and sidecar.pod is not self.idle_pod
-            # Of two writes at the same instant, either may win.
-            if is_due and now > self._overwritten_at + 0.001:
+            if is_due and now > self._overwritten_at + SAME_INSTANT_SECONDS:
                 self._overwritten_at = now
                 self._put(sidecar, key)
             sidecar.sleep(self._rng.uniform(0.4, 0.6))
+
+    def _roam(self, sidecar):
+        if self.uses_tokens:
+            if len(self._tokens) > 6:
+                self._delete_any_key(sidecar)
+            self._tokens.append(self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS])))
+        if not sidecar.bootstrap.reads.is_open:
+            return  # a renewal would wait, and fail
+        self._sessions = [key for key in self._sessions if self._survival.is_live(key)]
+        self.renew(sidecar, self._sessions[:RENEWED_SESSIONS], self._session_seconds)
+        if len(self._sessions) < 2 * RENEWED_SESSIONS:
+            self._log_in(sidecar)
+        elif self._rng.random() < 0.05:
+            self._put(
+                sidecar, self._rng.choice(self._sessions), encode_attributes(_expiry(sidecar, self._session_seconds))
+            )
+
+    def _delete_any_key(self, sidecar):
+        if sidecar.pod.is_terminating or sidecar.pod is self.idle_pod:
+            return
+        if sidecar.timeline.age < self._written_at + SAME_INSTANT_SECONDS:
+            return
+        if self._rng.random() < 0.05:
+            self._delete(sidecar, self._rng.choice([b"setting-%d" % self._rng.randrange(3), *self._sessions]))
+        if self._tokens:
+            self._delete(sidecar, self._tokens.pop(self._rng.randrange(len(self._tokens))))
+
+    def _stay(self, sidecar):
+        if self.uses_tokens:
+            self._replace_token(sidecar)
+        if sidecar.bootstrap.reads.is_open:
+            self._use_sessions(sidecar)
 
     def _replace_token(self, sidecar):
         keys = sorted(key for key in self._checks.values_of(sidecar) if key.startswith(b"token"))
@@ -96,9 +134,12 @@ class Application:
         live = [key for key in self._sessions if sidecar.store.get(key)]
         self.renew(sidecar, live[:RENEWED_SESSIONS], self._session_seconds)
         if len(live) < 2 * RENEWED_SESSIONS:
-            key = self._create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
-            self._sessions.append(key)
-            self.renew(sidecar, [key], self._session_seconds)
+            self._log_in(sidecar)
+
+    def _log_in(self, sidecar):
+        key = self._create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
+        self._sessions.append(key)
+        self.renew(sidecar, [key], self._session_seconds)
 
     def _create(self, sidecar, kind, ttl=0):
         key = f"{kind}-{next(self._numbers)}".encode()
@@ -106,12 +147,15 @@ class Application:
         return key
 
     def _put(self, sidecar, key, attributes=b""):
+        self._written_at = sidecar.timeline.age
+        self._deletes.on_write(key)
         self._survival.write(sidecar, key, partial(sidecar.store.write, key, self._rng.randbytes(40), attributes))
 
     def _delete(self, sidecar, key):
-        self._checks.on_delete(sidecar, key)
+        if key.startswith(b"token"):
+            self._checks.on_delete(sidecar, key)
         self._survival.on_delete(key)
-        sidecar.store.delete([key])
+        self._deletes.delete(sidecar, key, partial(sidecar.node.keyspace.replica.delete, [key]))
 
 
 def _expiry(sidecar, seconds):

@@ -4,7 +4,7 @@ These checks follow the keys that are written once (`application.py`). An applic
 writes keys that nobody deletes. A pod *has* that map if it holds them all. Times are `Timeline.age`, unless they say
 otherwise.
 
-`life.py` has the fifth check, that of recovery, and `survival.py` the clients' own.
+`life.py` has the fifth check, that of recovery, and `survival.py` and `deletes.py` the clients' own.
 """
 
 import math
@@ -233,6 +233,7 @@ class Checks:
             one.copy.answered.clear()
             self._pass_on(*one.at_opening, to=other)
             self._pass_on(other.values, other.copy.may_have_heard, to=one)
+            initiator.partners.add(responder)
             initiator.synced_at = responder.synced_at = self._timeline.now
         if not result.in_sync:
             return

@@ -30,6 +30,11 @@ class Excuse(Enum):
     RETURN_FROM_OTHER_MAP = MECHANISMS, "has started without the map"
     RETURN_FROM_GROUP = GUARANTEES, "A cut-off side of two or more pods has no such protection."
 
+    # For a delete that is undone
+    DELETE_BEFORE_FAULT_IS_NOTICED = GUARANTEES, "without waiting for acks, before your pod has noticed a fault"
+    TOO_MANY_BLIND_DELETES = MECHANISMS, "Further deletes of absent keys leave no tombstone"
+    PARTITION_OUTLASTS_TOMBSTONE = GUARANTEES, "A deleted key can return after a partition that outlasts its tombstone"
+
     # For a strict pod that starts without the map
     START_BEHIND_SILENCE = KEEP_THE_MAP, "after 40 s of silence, the new pod starts with an empty map"
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "so new that a DNS cache doesn't list them yet"

@@ -12,6 +12,7 @@ from gossip.observability.logs import Logfmt, faults_log
 from gossip.sync.histories import GRACE_SECONDS
 from tests.simulation.lives.application import Application
 from tests.simulation.lives.checks import Checks, Violation
+from tests.simulation.lives.deletes import Deletes
 from tests.simulation.lives.excuses import Excuse
 from tests.simulation.lives.kubernetes import UNREADY_AFTER_SECONDS, Deployment, Template
 from tests.simulation.lives.network import SMALL_BYTES, Network
@@ -33,7 +34,7 @@ START_SECONDS, CONVERGENCE_SECONDS = 120, 60
 class Life(logging.Handler):
     """One run. It is also the handler of the nodes' logs."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, users_roam=True):
         super().__init__(logging.INFO)
         self.history = []
         self.excuses = set()
@@ -62,9 +63,18 @@ class Life(logging.Handler):
         self._network = network = Network(timeline)
         self._checks = checks = Checks(timeline, network, settings, self._excuse, self._maybe_kill)
         self._survival = survival = Survival(timeline, self._excuse)
+        self._deletes = deletes = Deletes(timeline, settings, self._excuse)
         session_seconds = settings.tombstone_ttl * rng.choice([0.7, 1, 5])
         self._application = Application(
-            rng, checks, survival, network.machines, self._note, session_seconds, has_sticky_users=self._has_long_faults
+            rng,
+            checks,
+            survival,
+            deletes,
+            network.machines,
+            self._note,
+            session_seconds,
+            self._has_long_faults,
+            users_roam,
         )
         timeline.after_step, network.on_request = checks.after_step, checks.on_request
         self._revisions = count(2)
@@ -78,7 +88,7 @@ class Life(logging.Handler):
         described = " ".join(f"{name}={value}" for name, value in choices.items())
         self._note("life", f"{seed} begins: replicas={replicas} {described}; DNS caches for {dns_seconds} s")
         self._deployment = Deployment(
-            timeline, network, rng, settings, replicas, dns_seconds, self._note, self._watch, survival.on_exit
+            timeline, network, rng, settings, replicas, dns_seconds, self._note, self._watch, self._on_exit
         )
 
     def run(self):
@@ -178,8 +188,13 @@ class Life(logging.Handler):
     def _watch(self, sidecar):
         self._checks.watch(sidecar)
         self._survival.watch(sidecar)
+        self._deletes.watch(sidecar)
         self._note(sidecar, f"starts as a node of {sidecar.settings.cluster_name}")
         sidecar.new_thread("application", partial(self._application.run, sidecar)).start()
+
+    def _on_exit(self, sidecar):
+        self._survival.on_exit(sidecar)
+        self._deletes.on_exit(sidecar)
 
     def _delete_many_keys(self):
         for sidecar in self._deployment.sidecars[:1]:
@@ -256,6 +271,7 @@ class Life(logging.Handler):
         reaches_dns = self._rng.random() < 0.7
         machine = self._some_machine("is cut off from the others" + ("" if reaches_dns else ", and from DNS"))
         machine.is_cut_off, machine.reaches_dns, machine.silent_until = True, reaches_dns, math.inf
+        machine.cut_off_at = min(machine.cut_off_at, self._timeline.now)
 
     def _cut_off_idle_pod(self):
         """A crowd's sessions expire at one of two pods, while the other renews them."""
@@ -355,7 +371,7 @@ class Life(logging.Handler):
         self._note("all machines", "are without faults")
         for machine in self._network.machines:
             machine.is_cut_off, machine.accepts_connections, machine.reaches_dns = False, True, True
-            machine.max_bytes = machine.bytes_per_second = math.inf
+            machine.max_bytes = machine.bytes_per_second = machine.cut_off_at = math.inf
             self._thaw(machine)
             machine.faulty_until = self._timeline.now
         self._deployment.has_closed_port = False
@@ -412,6 +428,7 @@ class Life(logging.Handler):
             states = {(sidecar.bootstrap.is_ready, sidecar.store.fingerprint()) for sidecar in deployment.sidecars}
             if states == {(True, deployment.sidecars[0].store.fingerprint())}:
                 self._survival.check_reads()
+                self._deletes.check_reads()
                 return
         raise Violation("no recovery", "the pods' maps differ")
 

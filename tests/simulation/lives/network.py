@@ -17,6 +17,8 @@ class Machine:
     name: str
     is_paused: bool = False
     is_cut_off: bool = False
+    cut_off_at: float = math.inf
+    """When its current partition began, on the monotonic clock."""
     accepts_connections: bool = True
     clock_lead: float = 0
     """Seconds by which its wall clock is ahead."""

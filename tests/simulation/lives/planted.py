@@ -13,6 +13,7 @@ from gossip.sync.doubt import Doubt
 from gossip.sync.handover import Handover
 from gossip.sync.histories import HistoryRules
 from gossip.sync.peers.discovery import ReadyPods
+from gossip.sync.peers.membership import Membership
 from gossip.sync.round.incoming import IncomingComparisons
 from gossip.sync.round.initiator import Initiator
 from gossip.sync.round.protocol import PeerProtocol
@@ -22,6 +23,11 @@ FAULTS = {}
 
 def fault(plant):
     FAULTS[plant.__name__] = plant
+
+
+@fault
+def no_blind_deletes(patch):
+    patch(Membership, "misses_peer", lambda _: False)
 
 
 @fault

@@ -40,6 +40,8 @@ class Sidecar(Process):
         """The leads of its wrong clocks with which a peer has agreed."""
         self.synced_at = 0.0
         """When it last finished a sync with a peer, on the monotonic clock."""
+        self.partners = set()
+        """The sidecars with which it has finished a sync that it began."""
         self.successor = None
         """The sidecar to which it has handed its entries over."""
         self.peer = None

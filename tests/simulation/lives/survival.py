@@ -48,6 +48,8 @@ class Survival:
         self._timeline, self._excuse = timeline, excuse
         self._sidecars = []
         self._writes = {}
+        self._values = {}
+        """The value of each key's latest write, unless a client has deleted the key since."""
         self._expired_early = defaultdict(dict)
         """By key and sidecar: since when that lacks the key, because its clock was ahead."""
         self._ever_held = defaultdict(set)
@@ -61,11 +63,20 @@ class Survival:
         self._sidecars.append(sidecar)
         sidecar.store.on_change(partial(self._on_change, sidecar))
 
+    def renew(self, sidecar, key, act):
+        """Calls `act`, which renews a key. That counts only for the latest value, because any later write wins."""
+        entry = sidecar.store.get(key)
+        if entry and entry.value == self._values.get(key):
+            self.write(sidecar, key, act)
+        else:
+            act()
+
     def write(self, sidecar, key, act):
         """Calls `act`, which writes or renews a key, and records the result."""
         self._writes.pop(key, None)
         act()
         entry, has_right_clock = sidecar.store.get(key), not sidecar.pod.machine.clock_lead
+        self._values[key] = entry.value
         is_ahead = entry.stamp > self._timeline.wall_micros() + MICROS
         if is_ahead or not has_right_clock:
             self._wrongly_timed.add(key)
@@ -76,6 +87,11 @@ class Survival:
 
     def on_delete(self, key):
         self._writes.pop(key, None)
+        self._values.pop(key, None)
+
+    def is_live(self, key):
+        """Returns whether the clients expect the key to have a value."""
+        return key in self._writes and self._timeline.wall_micros() < self._writes[key].expiry
 
     def _live_writes(self):
         return [(key, write) for key, write in self._writes.items() if self._timeline.wall_micros() < write.expiry]

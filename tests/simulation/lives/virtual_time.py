@@ -69,6 +69,7 @@ class Process:
         self.timeline = timeline
         self.is_alive = True
         self.is_paused = False
+        self.resumed_at = timeline.now
         self.postponed = []
         self.greenlets = set()
 
@@ -76,7 +77,7 @@ class Process:
         self.is_paused = True
 
     def resume(self):
-        self.is_paused = False
+        self.is_paused, self.resumed_at = False, self.timeline.now
         for act in self.postponed:
             self.timeline.call_later(0, act, self)
         self.postponed = []

@@ -172,7 +172,7 @@ class Node:
             view=lambda draft: draft,
             on_group=lambda: None,
         )
-        self._scheduler = scheduler = Scheduler(self.store, sync.peers, sync.protocol, environment)
+        self._scheduler = scheduler = Scheduler(self.store, sync.peers, sync.protocol, sync.blind_deletes, environment)
         self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
         self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)
         """The responder, under its name in earlier releases, whose simulated nodes run in this world, too."""

@@ -141,7 +141,7 @@ def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
 
 def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises_the_gauge(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(IDLE))
-    template = parse(deployment_with(["true"]))[0]["spec"]["template"]
+    template = parse(deployment_with(["python", "-c", "pass"]))[0]["spec"]["template"]
     template["metadata"]["labels"]["app"], template["spec"]["restartPolicy"] = "job", "Never"
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "short"}, "spec": {"template": template}}
     (tmp_path / "job.yaml").write_text(yaml.safe_dump(job))
@@ -150,7 +150,8 @@ def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises
         shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{APPLY}\nkubectl apply -f shop.yaml")
         shop.install.wait()
         shop.log_in()
-        shop.ship(SECOND, f"{APPLY}\nkubectl apply -f job.yaml\nkubectl wait --for=condition=complete job/short")
+        shop.ship(SECOND, f"{APPLY}\nkubectl apply -f job.yaml")
+        application.run("wait", "--for=condition=complete", "--timeout=60s", "job/short")
         assert "applied SEED_FILE" in application.run("logs", "job/short", "-c", "gossipcar")
         application.shell(PUT)
         shop.hold("a put after a Job", KILLED, seconds=130)

@@ -281,7 +281,7 @@ def test_refused_command_runs_once() -> None:
 def test_command_that_writes_many_keys_does_not_block_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     is_over = threading.Event()
     with serving() as redis, redis.client() as deleting, redis.client() as other:
-        monkeypatch.setattr(redis.store, "delete", lambda keys, **_: is_over.wait(10) and len(keys))
+        monkeypatch.setattr(redis.store, "delete", lambda keys, *_: is_over.wait(10) and len(keys))
         deleting.stream.write(encode("DEL", *range(500)))
         deleting.stream.flush()
         assert other.ask("PING") == "+PONG"

@@ -1,0 +1,101 @@
+"""The clients' check of deletes: once all faults have ended, a deleted key is gone, unless it was written again.
+
+`checks.py` judges the keys that return after their tombstones were dropped.
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+
+from gossip.observability import near_limit
+from tests.simulation.lives.checks import Violation
+from tests.simulation.lives.excuses import Excuse
+
+NOTICE_SECONDS = 15
+"""A pod that is cut off from a peer for so long must have noticed that."""
+
+
+@dataclass
+class _Delete:
+    """The latest delete of a key."""
+
+    at: float
+    cluster_name: str
+    excuse: Excuse | None = None
+    holders: set = field(default_factory=set)
+    """The running sidecars that have its tombstone."""
+
+
+class Deletes:
+    """Follows the tombstone of each delete, and raises `Violation`."""
+
+    def __init__(self, timeline, settings, excuse):
+        """`excuse` gets each `Excuse` that is used."""
+        self._timeline, self._excuse = timeline, excuse
+        self._shortest_life = min(settings.tombstone_ttl, 300) - 1
+        self._sidecars = []
+        self._deletes = {}
+        self._mistimed = set()
+        """The keys that a pod has held while its clock was wrong."""
+
+    def watch(self, sidecar):
+        self._sidecars.append(sidecar)
+        sidecar.store.on_change(partial(self._on_change, sidecar))
+
+    def on_write(self, key):
+        self._deletes.pop(key, None)
+
+    def delete(self, sidecar, key, act):
+        """Calls `act`, which deletes the key."""
+        delete = self._deletes[key] = _Delete(self._timeline.age, sidecar.settings.cluster_name)
+        if not (sidecar.store.get(key) or self._knows_of_fault(sidecar)):
+            delete.excuse = Excuse.DELETE_BEFORE_FAULT_IS_NOTICED
+        act()
+        if near_limit.ratios().get("blind_deletes") == 1 and not delete.holders:
+            delete.excuse = Excuse.TOO_MANY_BLIND_DELETES
+        near_limit.log_new_uses()  # these notes belong to the process, which all sidecars share here
+        for limit in near_limit.Limit:
+            near_limit.clear(limit)
+
+    def _knows_of_fault(self, sidecar):
+        """Returns whether the sidecar's reports show a fault, or must show one by now."""
+        if sidecar.readyz().status != 200 or sidecar.node.ports.status.public_stats()["failingPeers"]:
+            return True
+        machine, long_ago = sidecar.pod.machine, self._timeline.now - NOTICE_SECONDS
+        if not (machine.is_cut_off and sidecar.started_at < machine.cut_off_at < long_ago):
+            return False
+        others = (other for other in self._sidecars if other.pod.machine is not machine)
+        return sidecar.resumed_at < long_ago and any(other in sidecar.partners for other in others)
+
+    def _on_change(self, sidecar, key, old, entry):
+        if sidecar.pod.machine.clock_lead or (entry and entry.stamp > self._timeline.wall_micros() + 10**6):
+            self._mistimed.add(key)
+        if not (delete := self._deletes.get(key)):
+            return
+        if entry and entry.value is None and not entry.expires_at:
+            delete.holders.add(sidecar)
+        elif sidecar in delete.holders:
+            delete.holders.remove(sidecar)
+            if self._timeline.age - delete.at >= self._shortest_life:
+                delete.excuse = delete.excuse or Excuse.PARTITION_OUTLASTS_TOMBSTONE
+
+    def on_exit(self, sidecar):
+        self._sidecars.remove(sidecar)
+        heir = sidecar
+        while heir.successor and not heir.successor.is_alive:
+            heir = heir.successor
+        for delete in self._deletes.values():
+            if delete.holders == {sidecar} and not heir.successor:
+                excuse = Excuse.CRASH_OF_LAST_HOLDER if heir.has_crashed else Excuse.NO_SUCCESSOR_IN_TIME
+                delete.excuse = delete.excuse or excuse
+            delete.holders.discard(sidecar)
+
+    def check_reads(self):
+        """Reads each deleted key. Call this when the pods have one map."""
+        sidecar = self._sidecars[0]
+        for key, delete in self._deletes.items():
+            if not sidecar.store.get(key) or delete.cluster_name != sidecar.settings.cluster_name:
+                continue
+            if not (excuse := Excuse.WRONG_CLOCK if key in self._mistimed else delete.excuse):
+                seconds = self._timeline.age - delete.at
+                raise Violation("undone delete", f"{key.decode()}, deleted {seconds:.1f} s ago, has a value at the end")
+            self._excuse(excuse)
