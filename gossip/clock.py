@@ -39,6 +39,11 @@ def wall_micros() -> UnixMicros:
     return time.time_ns() // 1000
 
 
+def format_time(micros: UnixMicros) -> str:
+    """Returns a time in UTC, such as 2027-01-15T08:00:00Z."""
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(micros // MICROS))
+
+
 def monotonic_micros() -> MonotonicMicros:
     """Returns the machine's monotonic time."""
     return time.monotonic_ns() // 1000

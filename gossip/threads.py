@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable
 
-JOIN_SECONDS = 0.5
+THREAD_STOP_SECONDS = 0.5
 """Default wait for a thread that was told to end. An idle thread ends at once. One that waits for a hung peer or for
 DNS ends when its request times out, which a stop doesn't wait for."""
 
@@ -61,7 +61,7 @@ class Daemon:
         """Starts the thread."""
         self._thread.start()
 
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+    def stop(self, timeout: float = THREAD_STOP_SECONDS) -> None:
         """Ends the thread, and waits up to `timeout` seconds for it."""
         self._stopping.set()
         self._interrupt()

@@ -17,6 +17,7 @@ const FACTS = {
   ],
   'store-facts': (stats) => [
     ['Keys', count(Number(stats.get('entries')))],
+    ...(stats.get('mapSince') ? [['Exists since', stats.get('mapSince').replace('T', ' ').replace('Z', ' UTC')]] : []),
     ['Size', bytes(Number(stats.get('bytes')))],
     ['Fill level', percent(Number(stats.get('fill')))],
     stats.get('cachePrefixes')

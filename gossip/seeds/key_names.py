@@ -4,10 +4,9 @@ Invariant: a text names keys, but never their values, which may be secrets.
 """
 
 import heapq
-import time
 from collections.abc import Callable, Collection
 
-from gossip.clock import MICROS, UnixMicros
+from gossip.clock import format_time
 from gossip.store.entries.revisions import is_seed
 from gossip.store.store import Store
 
@@ -41,11 +40,6 @@ class KeyNames:
 def name_keys(keys: Collection[bytes]) -> str:
     """Returns the first keys, and the number of the others."""
     return _join(keys, _quote)
-
-
-def format_time(micros: UnixMicros) -> str:
-    """Returns a time in UTC, such as 2027-01-15T08:00:00Z."""
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(micros // MICROS))
 
 
 def _join(keys: Collection[bytes], describe: Callable[[bytes], str]) -> str:

@@ -8,10 +8,10 @@ from collections import defaultdict
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from gossip.clock import MonotonicSeconds
+from gossip.clock import MonotonicSeconds, format_time
 from gossip.context import Context
 from gossip.seeds.guard import explain_wrong_keys
-from gossip.seeds.key_names import KeyNames, format_time, name_keys
+from gossip.seeds.key_names import KeyNames, name_keys
 from gossip.seeds.mounted import Content, MountedFile
 from gossip.seeds.prefix import ManagedPrefix
 from gossip.seeds.receipts import Digests, Receipt

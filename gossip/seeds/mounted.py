@@ -30,7 +30,7 @@ Seed = Entry | Item
 log = logging.getLogger("gossipcar.node")
 
 
-def essence(seed: Seed) -> tuple[bytes | None, UnixMicros, bytes]:
+def file_fields(seed: Seed) -> tuple[bytes | None, UnixMicros, bytes]:
     """Returns all that a seed file can say about a value."""
     return seed.value, seed.expires_at, seed.content_type
 
@@ -52,7 +52,7 @@ class Content:
         """Identifies the keys and values, whatever their order and the file's format."""
         hashed = hashlib.sha256()
         for key in sorted(self.seeds):
-            hashed.update(repr((key, *essence(self.seeds[key]))).encode())
+            hashed.update(repr((key, *file_fields(self.seeds[key]))).encode())
         return hashed.hexdigest()[:32]
 
 

@@ -20,7 +20,7 @@ import logging
 from collections.abc import Collection
 
 from gossip.clock import UnixMicros
-from gossip.seeds.mounted import Content, Seed, essence
+from gossip.seeds.mounted import Content, Seed, file_fields
 from gossip.seeds.receipts import Digests, Receipt, decode_receipt
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import DERIVED_ORIGIN, MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
@@ -108,7 +108,7 @@ class ManagedPrefix:
         entry, seed = self._store.get(key), self._wanted(key)
         if not (entry and seed):
             return bool(entry or seed)
-        return essence(entry) != essence(seed) or entry.is_flushable
+        return file_fields(entry) != file_fields(seed) or entry.is_flushable
 
     def _write_first_receipt(self) -> None:
         now = self._store.clock.wall()

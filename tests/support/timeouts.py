@@ -30,7 +30,7 @@ runpy.run_path(sys.argv[0], run_name="__main__")
 
 BOOTSTRAP_TIMEOUTS = [
     *(f"gossip.sync.bootstrap.verdicts.{name}_SECONDS" for name in ("ANSWER", "UNREACHABLE_TIMEOUT", "STALL_TIMEOUT")),
-    "gossip.sync.bootstrap.joining.JOIN_SECONDS",
+    "gossip.sync.bootstrap.joining.PEER_JOIN_SECONDS",
 ]
 """Dotted paths of the bootstrap timeouts, after which a new node stops waiting for its peers. Pass them to
 `endless`."""

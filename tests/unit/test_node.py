@@ -145,7 +145,7 @@ def test_stopping_node_hands_over_its_last_write() -> None:
 
 
 def test_stop_ends_the_threads_of_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gossip.node.JOIN_SECONDS", 60)
+    monkeypatch.setattr("gossip.node.THREAD_STOP_SECONDS", 60)
     monkeypatch.setattr("gossip.sync.pauses.HEARTBEAT_SECONDS", 3600)
     names = {"gossip", "pause-detector", "replicator", "serve", "sweep"}
     with running(STOP_SECONDS="60"):
@@ -156,7 +156,7 @@ def test_stop_ends_the_threads_of_a_node(monkeypatch: pytest.MonkeyPatch) -> Non
 @pytest.mark.slow
 def test_stuck_thread_does_not_keep_a_node_from_stopping(monkeypatch: pytest.MonkeyPatch) -> None:
     is_stuck, is_over = threading.Event(), threading.Event()
-    monkeypatch.setattr("gossip.node.JOIN_SECONDS", 3600)
+    monkeypatch.setattr("gossip.node.THREAD_STOP_SECONDS", 3600)
     monkeypatch.setattr("gossip.sync.round.loop.GossipLoop._run", lambda _: is_stuck.set() or is_over.wait())
     with running(STOP_SECONDS="1"):
         assert is_stuck.wait(30)

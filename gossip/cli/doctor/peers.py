@@ -21,6 +21,7 @@ from gossip.observability.metrics import Metrics
 from gossip.parsing.address import Address
 from gossip.security.credentials import load_credentials
 from gossip.sync.peers.discovery import (
+    NO_SIDECAR_ADVICE,
     DnsDiscovery,
     DnsUnavailable,
     HostDiscovery,
@@ -326,8 +327,8 @@ def _what_is_at_stake(address: Address, is_ready: bool) -> str:
     """Returns the consequences of a pod's silence, and what to do. `is_ready` says whether the ready list has it."""
     if is_ready:
         return (
-            f"Kubernetes lists this pod as ready, so don't delete it, but allow port {address.port} between the pods. "
-            "Until then, the pods miss each other's writes, and a rollout stalls"
+            f"Kubernetes lists this pod as ready: {NO_SIDECAR_ADVICE}. Otherwise, don't delete it, but allow port "
+            f"{address.port} between the pods. Until then, the pods miss each other's writes, and a rollout stalls"
         )
     return (
         f"If the pod runs, allow port {address.port} between the pods: until then, they miss each other's writes, and "

@@ -50,6 +50,12 @@ def check_store(stats: Mapping[str, str]) -> Iterator[Finding]:
         yield warning("store", f"{problem}, {effect}: see CACHE_PREFIXES in docs/runbook.md#gossipcarsessionsatrisk")
 
 
+def report_map_age(stats: Mapping[str, str]) -> Iterator[Finding]:
+    """Yields since when the map exists. Nodes before 0.15.0 don't tell, and neither does one that is still copying."""
+    if since := stats.get("mapSince"):
+        yield ok("map", f"exists since {since}, when a node started it empty: whatever was written before is gone")
+
+
 def check_readiness(stats: Mapping[str, str]) -> Iterator[Finding]:
     """Yields an error or a warning for the doctor's report if the running node's `stats` say that it is not ready,
     or that it has started without the map.

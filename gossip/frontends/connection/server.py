@@ -21,7 +21,7 @@ from gossip.net.limits import Limits
 from gossip.net.listener import SWEEP_SECONDS, TOO_MANY_CONNECTIONS, Listener
 from gossip.net.wake_ups import defer_wake_ups, send_wake_ups
 from gossip.observability.metrics import OTHER_METHOD
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import THREAD_STOP_SECONDS, join
 
 ConnectionClass = Callable[[socket.socket, Any, Any], PolledConnection]
 """Makes a connection from a client's socket, its address, and the server."""
@@ -45,7 +45,7 @@ class CommandServer(Listener):
     def stop(self) -> None:
         self.stopping = True
         self._poller.wake()
-        join(self._thread, JOIN_SECONDS)
+        join(self._thread, THREAD_STOP_SECONDS)
         self.threads.close()
         self.server_close()
         for client in self._open.copy():

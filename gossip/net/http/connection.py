@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import about_to_block
 from gossip.net.errors import CLOSED
-from gossip.net.http.reader import UNSEEN, Reader, Sighting
+from gossip.net.http.reader import NOT_POLLED, PollEvent, Reader
 from gossip.net.http.response import Response, StreamResponse, encode_head
 from gossip.net.http.timed_socket import TimedSocket
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES, Limits, MemoryBudget
@@ -52,7 +52,7 @@ class Connection:
         self._idle_since: MonotonicSeconds | None = None
         self._deadline: MonotonicSeconds = 0.0
         """When the wait for the handshake, for the next request or for the client's close ends."""
-        self._sighting = UNSEEN
+        self._poll_event = NOT_POLLED
         self.needs_handshake = isinstance(client, ssl.SSLSocket)
         self.has_failed = False
         """Whether the client has gone or is overdue, so that the connection must be closed."""
@@ -75,13 +75,13 @@ class Connection:
         if self.has_last_response:
             self._begin_lingering()
             return
-        self._sighting = UNSEEN
+        self._poll_event = NOT_POLLED
         self._idle_since = now = time.monotonic()
         self._deadline = now + (self._limits.handshake_seconds if self.needs_handshake else self._limits.idle_seconds)
 
-    def note_input(self, sighting: Sighting) -> None:
+    def note_input(self, poll_event: PollEvent) -> None:
         """Notes that a poll has reported input. A first request may also have waited in the listen backlog."""
-        self._sighting = (sighting[0], True) if self.is_unused else sighting
+        self._poll_event = (poll_event[0], True) if self.is_unused else poll_event
 
     def has_buffered_request(self) -> bool:
         """Returns whether the next request has begun to arrive, and has left the socket's own buffer."""
@@ -126,7 +126,7 @@ class Connection:
                 self._io.receive(_AT_ONCE)
                 return False
             if not self.reader.has_request():
-                self.reader.receive(_AT_ONCE, self._sighting)
+                self.reader.receive(_AT_ONCE, self._poll_event)
         except TimeoutError:  # there is no input
             if self.is_overdue(time.monotonic()):
                 raise

@@ -27,10 +27,10 @@ T = TypeVar("T")
 
 _MAX_TRAILER_BYTES = 8 * 1024
 
-Sighting = tuple[MonotonicSeconds, bool]
+PollEvent = tuple[MonotonicSeconds, bool]
 """When a poll reported a socket's input, and whether it was late, so that the input may be much older."""
-UNSEEN: Sighting = math.inf, True
-"""The sighting of input that no poll has reported."""
+NOT_POLLED: PollEvent = math.inf, True
+"""Stands for the event of input that no poll has reported."""
 
 
 class Reader:
@@ -81,13 +81,13 @@ class Reader:
             self._position += 2
         return start not in (b"", b"\r")
 
-    def receive(self, deadline: MonotonicSeconds, sighting: Sighting = UNSEEN) -> None:
+    def receive(self, deadline: MonotonicSeconds, poll_event: PollEvent = NOT_POLLED) -> None:
         """Adds the client's next bytes to the buffer. Raises the errors of `TimedSocket.receive`."""
         if self._position:
             self._buffer, self._position = self._buffer[self._position :], 0
         self._buffer += self._socket.receive(deadline)
-        seen_at, is_late = sighting
-        self.arrived_at = min(seen_at, self._socket.last_arrival()) if is_late else seen_at
+        polled_at, is_late = poll_event
+        self.arrived_at = min(polled_at, self._socket.last_arrival()) if is_late else polled_at
 
     def read_head(self) -> bytes:
         """Returns the request line and headers of a request that has begun to arrive, with the empty line.

@@ -31,7 +31,7 @@ from gossip.net.wake_ups import wake_soon
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.pacing import Pacer, tokens_for
-from gossip.threads import JOIN_SECONDS, join
+from gossip.threads import THREAD_STOP_SECONDS, join
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""
@@ -267,7 +267,7 @@ class Streamer:
         """Wakes the streaming thread to notice a stream's earlier deadline or evicted send queue. Does not block."""
         self._waker.wake()
 
-    def stop(self, timeout: float = JOIN_SECONDS) -> None:
+    def stop(self, timeout: float = THREAD_STOP_SECONDS) -> None:
         """Ends all streams and the streaming thread, and waits up to `timeout` seconds for the thread."""
         with self._lock:
             self._stopping = True

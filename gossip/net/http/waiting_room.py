@@ -111,10 +111,10 @@ class WaitingRoom:
 
         Two calls must see the turn, so that a pause of the process doesn't count as a stuck request.
         """
-        seen_at, now = self._seen_turn_at, time.monotonic()
-        if seen_at is None:
+        polled_at, now = self._seen_turn_at, time.monotonic()
+        if polled_at is None:
             self._seen_turn_at = now
-        elif now - seen_at >= _STUCK_SECONDS:
+        elif now - polled_at >= _STUCK_SECONDS:
             for leader in self._turn.copy():
                 self._replace(leader)
 
@@ -159,12 +159,12 @@ class WaitingRoom:
             busy_seconds = time.monotonic() - self._polled_at
             events = self._selector.poll(0 if self._due else None)
             self._polled_at = now = time.monotonic()
-            sighting = now, busy_seconds > _LATE_SECONDS + _LATE_SECONDS_PER_EVENT * len(events)
+            poll_event = now, busy_seconds > _LATE_SECONDS + _LATE_SECONDS_PER_EVENT * len(events)
             with self._lock:
                 self._queue, self._due = self._due, self._queue
                 for number, _ in events:
                     if waiting := self._idle.pop(number, None):
-                        waiting[0].note_input(sighting)
+                        waiting[0].note_input(poll_event)
                         self._queue.append(waiting)
                     elif number == self._waker.fileno():
                         self._waker.clear()

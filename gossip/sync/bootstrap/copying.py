@@ -4,12 +4,12 @@ The copy ends as soon as the node is in sync with a ready peer. Either node may 
 not have found all peers, because this one has the cluster's map. `verdicts.py` says when the copy ends otherwise.
 
 An *incomplete* peer has itself started without the map. It ends the copy only once each other address has been asked,
-and, with the strict policy, none has lately given a sign of a map, and each pod in the ready list answers.
+and, with the strict policy, none has lately given evidence of a map, and each pod in the ready list answers.
 
 Invariants:
 
 - Time limits count from the latest *progress*: the map has grown by `PROGRESS_BYTES`, or, with the strict policy, there
-  was a sign of a map, or discovery couldn't tell whether peers exist.
+  was evidence of a map, or discovery couldn't tell whether peers exist.
 - No verdict is final: a pod that had no node or no map may have got the map from a peer that has gone since. So before
   a strict node gives up, it asks such addresses again.
 - A node's answer overrides the ready list, which lags. The list resets no timer, so after a real loss, the node starts
@@ -29,11 +29,11 @@ from gossip.sync.bootstrap.verdicts import (
     Verdict,
     Wait,
     decide,
-    is_sign_of_map,
+    is_evidence_of_map,
     is_worth_asking,
     strict_wait,
 )
-from gossip.sync.peers.discovery import AnyDiscovery, Blindness, ReadyPods, search_seconds
+from gossip.sync.peers.discovery import NO_SIDECAR_ADVICE, AnyDiscovery, LookupProblem, ReadyPods, search_seconds
 from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.peers.readiness import SMALL_MESSAGES_ONLY, Readiness
@@ -44,7 +44,7 @@ PROGRESS_BYTES = MESSAGE_BUDGET
 that sends only an occasional key can't keep this node waiting."""
 
 LEAVING_CALLER_SECONDS = 5.0
-"""Seconds for which the request of a leaving peer is a sign of a map. Such a peer calls each second until it exits."""
+"""Seconds for which a leaving peer's request is evidence of a map. Such a peer calls each second until it exits."""
 
 FRESH_VERDICT_SECONDS = 2.0
 """A strict node doesn't give up on the strength of an older verdict that an address has no node or no map."""
@@ -77,7 +77,7 @@ class Copy:
         """The size at which the map has made progress again; 0 before the first entries arrive."""
         self._has_met_peer = False
         self._called_until: MonotonicSeconds = -math.inf
-        """Until when the latest request of a peer with the map counts as a sign of it."""
+        """Until when the latest request of a peer with the map counts as evidence of it."""
         self.callers: BoundedDict[int, None] = BoundedDict(MAX_ANNOUNCED_PEERS)
         """The IDs of the ready peers that have called this node and are not leaving."""
         self._findings: dict[Address, Finding] = {}
@@ -88,21 +88,21 @@ class Copy:
         """The addresses that are still to be asked again; None until the time limit has passed."""
         self._source: Address | None = None
         """The last ready peer that has sent entries, and may have more."""
-        self._signs: dict[Address | None, MonotonicSeconds] = {}
-        """The addresses that have given a sign of a map and not taken it back, even if they are no longer known, and
-        until when the sign counts. None stands for the callers. An incomplete peer counts only if its map is too
-        large for this node."""
+        self._evidence: dict[Address | None, MonotonicSeconds] = {}
+        """The addresses that have given evidence of a map and not taken it back, even if they are no longer known, and
+        until when it counts. None stands for the callers. An incomplete peer counts only if its map is too large
+        for this node."""
         self._is_too_large: dict[Address, bool] = {}
         """For each peer that was asked for the size of its map: whether this node can't hold it."""
-        self.shortfalls: dict[Address | None, str] = {}
+        self.missed_maps: dict[Address | None, str] = {}
         """For each peer whose entries this node could not copy: the reason. None stands for a caller."""
 
     # Questions
 
     def wait(self) -> Wait:
         """Returns how long the node goes on copying without progress, and why."""
-        if blindness := self.blindness():
-            return strict_wait(blindness.reason, DNS_LAG_SECONDS if blindness.may_be_dns_lag else 0)
+        if problem := self.lookup_problem():
+            return strict_wait(problem.reason, DNS_LAG_SECONDS if problem.may_be_dns_lag else 0)
         sources = [*self._discoveries, *filter(None, [self._ready_pods])]
         situation = Situation(
             is_strict=self._strict,
@@ -117,9 +117,9 @@ class Copy:
         # found a peer.
         return decide([self._finding(address) for address in sorted(self._peers.view().known)], situation)
 
-    def blindness(self) -> Blindness | None:
+    def lookup_problem(self) -> LookupProblem | None:
         """Returns why discovery can't tell whether peers exist; None if it can, or the policy is not strict."""
-        reasons = (source.blindness(self._any_node_answers()) for source in self._discoveries if self._strict)
+        reasons = (source.lookup_problem(self._any_node_answers()) for source in self._discoveries if self._strict)
         return next(filter(None, reasons), None)
 
     def unanswered_ready_pods(self) -> list[Address]:
@@ -148,8 +148,9 @@ class Copy:
             cause = "READY_DNS_NAME lists, but SERVICE_DNS_NAME does not; both Services must be headless and select it"
         else:
             cause = (
-                f"Kubernetes lists as ready, but which gives no answer; unless its machine has just failed, allow port "
-                f"{address.port} in your network policy or mesh, or undo a change of PEER_PORT"
+                f"Kubernetes lists as ready, but which gives no answer; {NO_SIDECAR_ADVICE}; otherwise, unless its "
+                f"machine has just failed, allow port {address.port} in your network policy or mesh, or undo a change "
+                "of PEER_PORT"
             )
         return f"this node waits for the map of the pod at {address.host}, which {cause}"
 
@@ -175,18 +176,23 @@ class Copy:
         verdict, cause = self._finding(address)
         return self._peers.failed_recently(address) or bool(cause) or verdict is Verdict.INCOMPLETE
 
+    @property
+    def has_part_of_map(self) -> bool:
+        """Whether a peer has sent entries of its map, and may have more."""
+        return self._source is not None
+
     def has_asked_all(self) -> bool:
         """Returns whether this node has tried to sync with each address at which a node may run."""
-        return not self.blindness() and all(address in self._asked_at for address in self._running())
+        return not self.lookup_problem() and all(address in self._asked_at for address in self._running())
 
     def sees_map(self) -> bool:
-        """Returns whether a peer that may still run has lately given a sign of a map that this node lacks."""
-        signs = (self._signs.get(address, -math.inf) for address in (None, *self._running()))
-        return self._now() < max(signs)
+        """Returns whether a peer that may still run has lately given evidence of a map that this node lacks."""
+        times = (self._evidence.get(address, -math.inf) for address in (None, *self._running()))
+        return self._now() < max(times)
 
     def sees_larger_map(self) -> bool:
         """Returns whether this node lacks the map, and a peer whose map it can't hold may still run."""
-        return bool(self.shortfalls) and any(self._is_too_large.get(at) for at in self._running())
+        return bool(self.missed_maps) and any(self._is_too_large.get(at) for at in self._running())
 
     def _running(self) -> list[Address]:
         return [at for at, peer in self._peers.view().peers.items() if peer.is_leaving or not peer.is_dead_or_left]
@@ -247,21 +253,21 @@ class Copy:
             self._record(address, Finding(Verdict.HAS_MAP), peer.incomplete)
         return True
 
-    def on_sync(self, address: Address, result: SyncResult, shortfall: str | None) -> None:
-        """Records a sync that this node began, and in which the peer answered each request, with its `shortfall_of`."""
+    def on_sync(self, address: Address, result: SyncResult, error: str | None) -> None:
+        """Records a sync that this node began, in which the peer answered each request, with its `copy_error_of`."""
         self._has_met_peer = True
         has_more = result.merged.applied and not result.is_finished
-        has_all, is_incomplete = result.is_finished and not shortfall, bool(result.peer and result.peer.incomplete)
-        if shortfall:
-            self.shortfalls[address] = shortfall
+        has_all, is_incomplete = result.is_finished and not error, bool(result.peer and result.peer.incomplete)
+        if error:
+            self.missed_maps[address] = error
         if result.peer and result.peer.starting:
             finding = None if has_more else Finding(Verdict.NO_MAP)
         elif has_all and is_incomplete:
             finding, self._source = Finding(Verdict.INCOMPLETE), None
         elif has_all or has_more:
-            finding = Finding(Verdict.HAS_MAP, shortfall or "")
+            finding = Finding(Verdict.HAS_MAP, error or "")
         else:
-            cause = shortfall or f"the sync with the peer at {address} ends before this node has the whole map"
+            cause = error or f"the sync with the peer at {address} ends before this node has the whole map"
             finding = Finding(Verdict.STUCK, cause)
         self._record(address, finding, is_incomplete)
 
@@ -279,7 +285,7 @@ class Copy:
             self._record(address, Finding(Verdict.HAS_MAP, cause))
         elif isinstance(fault, OtherCluster):
             self._record(address, None)
-            self._signs.pop(address, None)
+            self._evidence.pop(address, None)
         elif self._findings.get(address) != Finding(Verdict.NO_MAP):
             self._record(address, None)
         else:
@@ -294,7 +300,7 @@ class Copy:
         seconds = LEAVING_CALLER_SECONDS if peer.leaving else STALL_TIMEOUT_SECONDS
         self._called_until = max(self._called_until, self._now() + seconds)
         if self._strict and peer.has_map:
-            self._signs[None] = self._called_until
+            self._evidence[None] = self._called_until
         self.callers[peer.node_id] = None
         if peer.leaving:
             del self.callers[peer.node_id]
@@ -305,33 +311,33 @@ class Copy:
         if not finding:
             return
         self._findings[address] = finding
-        if is_sign_of_map(finding.verdict):
-            self._signs[address] = self._now() + STALL_TIMEOUT_SECONDS
+        if is_evidence_of_map(finding.verdict):
+            self._evidence[address] = self._now() + STALL_TIMEOUT_SECONDS
             if self._strict:
                 self.restart_timer()
         if finding.verdict in _MAPLESS or (is_incomplete and not self._is_too_large.get(address)):
-            self._signs.pop(address, None)
+            self._evidence.pop(address, None)
 
     def on_copied(self, address: Address, is_whole_map: bool) -> None:
         """Records that this node has all entries of a peer, which may be the whole map that it had missed."""
-        self.shortfalls = {} if is_whole_map else {at: why for at, why in self.shortfalls.items() if at != address}
+        self.missed_maps = {} if is_whole_map else {at: why for at, why in self.missed_maps.items() if at != address}
 
-    def on_missed(self, shortfalls: dict[Address | None, str]) -> None:
+    def on_missed(self, missed_maps: dict[Address | None, str]) -> None:
         """Records further peers whose maps this node lacks, each with the reason."""
-        self.shortfalls |= shortfalls
+        self.missed_maps |= missed_maps
 
     def give_up(self, has_waited: bool) -> None:
         """Records whose maps this node lacks, as it ends the copy without a complete map."""
         findings = {at: self._finding(at) for at in self._peers.view().known}
         missed = {at for at, each in findings.items() if (has_waited or each.cause) and each.verdict not in _MAPLESS}
-        missed.update(filter(None, (self._source, *self._signs)))
+        missed.update(filter(None, (self._source, *self._evidence)))
         for address in sorted(missed):
-            self.shortfalls.setdefault(address, f"the peer at {address} did not give this node its whole map")
-        if None in self._signs:
-            self.shortfalls[None] = "a peer that has called did not give this node its whole map"
+            self.missed_maps.setdefault(address, f"the peer at {address} did not give this node its whole map")
+        if None in self._evidence:
+            self.missed_maps[None] = "a peer that has called did not give this node its whole map"
 
 
-def shortfall_of(address: Address, result: SyncResult, is_too_small: bool) -> str | None:
+def copy_error_of(address: Address, result: SyncResult, is_too_small: bool) -> str | None:
     """Returns why this node can't keep the entries of a ready peer, and which setting to check; None if it can.
 
     `is_too_small` says whether the unevictable values exceed this node's limits.

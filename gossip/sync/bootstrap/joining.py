@@ -23,7 +23,7 @@ from gossip.sync.peers.member import DNS_LAG_SECONDS
 from gossip.sync.peers.membership import MAX_ANNOUNCED_PEERS, Membership
 from gossip.sync.wire.messages import NodeMeta
 
-JOIN_SECONDS = 10.0
+PEER_JOIN_SECONDS = 10.0
 """How long the join and the sync after it may go without progress. Both usually take milliseconds."""
 
 UNREACHABLE_JOIN_SECONDS = 2.0
@@ -72,7 +72,7 @@ class Join:
         self._strict = strict
         self._sources = sources
         self._began = now()
-        self._deadline = self._began + JOIN_SECONDS
+        self._deadline = self._began + PEER_JOIN_SECONDS
         self._joined: set[Address] = set()
         self._callers = {*callers}
         self._answered_callers: set[int] = set()
@@ -120,7 +120,7 @@ class Join:
         unsynced = (address for address in self._peers.best_first() if address in self._unsynced)
         return next((at for at in unsynced if not self._peers[at].is_dead_or_left or self._peers[at].is_leaving), None)
 
-    def shortfall(self) -> str | None:
+    def incomplete_reason(self) -> str | None:
         """Returns why the node may lack acked writes if the join ends now; None if it has them."""
         address = self.next_peer() if self._sources.ready else None
         return f"the sync with the peer at {address} after the join has failed" if address else None
@@ -138,8 +138,8 @@ class Join:
     # Events
 
     def restart_timer(self) -> None:
-        """Makes `JOIN_SECONDS` count from now."""
-        self._deadline = self._now() + JOIN_SECONDS
+        """Makes `PEER_JOIN_SECONDS` count from now."""
+        self._deadline = self._now() + PEER_JOIN_SECONDS
 
     def on_joined(self, peers: Collection[Address], excused: Collection[Address]) -> None:
         """Records that `peers` have answered this node's join. The `excused` are starting, so the join skips them."""

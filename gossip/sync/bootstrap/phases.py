@@ -17,7 +17,7 @@ from enum import Enum, auto
 
 from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
-from gossip.sync.bootstrap.copying import Copy, shortfall_of
+from gossip.sync.bootstrap.copying import Copy, copy_error_of
 from gossip.sync.bootstrap.joining import Join, Sources
 from gossip.sync.bootstrap.renames import RenameGuard
 from gossip.sync.bootstrap.restraint import Restraint
@@ -112,10 +112,10 @@ class Bootstrap:
     def incomplete_reason(self) -> str | None:
         """Why this ready node may lack entries of the peers that it knew at its start; None if it has copied their map,
         at the start or later."""
-        if not (self.is_ready and self._copy.shortfalls):
+        if not (self.is_ready and self._copy.missed_maps):
             return None  # without the lock, because each message asks
         with self._lock:
-            return next(iter(self._copy.shortfalls.values()), None)
+            return next(iter(self._copy.missed_maps.values()), None)
 
     def is_map_elsewhere(self) -> bool:
         """Returns whether this node still waits for the map, while a running peer has it."""
@@ -197,7 +197,7 @@ class Bootstrap:
                 self._copy.give_up(has_waited=False)
             self._begin_joining()
             return
-        if self._copy.blindness():
+        if self._copy.lookup_problem():
             self._copy.restart_timer()  # so that the peers have their time once discovery finds them
         wait = self._copy.wait()
         if not self._copy.may_give_up(wait):
@@ -221,7 +221,7 @@ class Bootstrap:
             self.not_ready = NotReady(reason, by_policy=sees_map)
             self._stalled_after = 0 if sees_map else STALLED_SECONDS
         else:
-            self._gave_up_because = self._gave_up_because or self._join.shortfall()
+            self._gave_up_because = self._gave_up_because or self._join.incomplete_reason()
             self._turn_ready()
 
     def _begin_copying(self) -> None:
@@ -243,10 +243,12 @@ class Bootstrap:
 
     def _turn_ready(self) -> None:
         if self._renames:
-            self._copy.on_missed(self._renames.shortfalls())
+            self._copy.on_missed(self._renames.missed_maps())
             self._renames = None
         self.phase, self.not_ready = Phase.READY, None
         self.reads.set_ready(True)
+        if not (self._has_had_map or self._sources.ready or self._copy.has_part_of_map):
+            log.info("started an empty map")
         if cause := (self._logged_reason and self._gave_up_because) or self.incomplete_reason:
             log.warning("ready, but the map may be incomplete", extra={"because": cause})
         elif self._logged_reason:
@@ -295,13 +297,13 @@ class Bootstrap:
         """Records a sync that this node began, and in which the peer answered each request."""
         with self._lock:
             peer, is_copying = result.peer, self.phase is Phase.COPYING
-            shortfall = shortfall_of(address, result, self._restraint.is_too_small)
+            error = copy_error_of(address, result, self._restraint.is_too_small)
             if is_copying:
-                self._copy.on_sync(address, result, shortfall)
+                self._copy.on_sync(address, result, error)
             if not (peer and result.is_finished):
                 return
-            if not shortfall:
-                self._copy.on_copied(address, peer.has_map and (address in self._copy.shortfalls or not self.is_ready))
+            if not error:
+                self._copy.on_copied(address, peer.has_map and (address in self._copy.missed_maps or not self.is_ready))
             elif is_copying and self._strict:
                 return
             if self.phase is Phase.JOINING:

@@ -94,7 +94,7 @@ class RenameGuard:
         """Returns whether this node waits for a sibling's map."""
         return self._now() < self._stalled_until and not self._has_sibling_in_cluster()
 
-    def shortfalls(self) -> dict[Address | None, str]:
+    def missed_maps(self) -> dict[Address | None, str]:
         """Returns the peers whose map this node may lack if it turns ready now, each with the reason."""
         if self._has_sibling_in_cluster():
             return {}

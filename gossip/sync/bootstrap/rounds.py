@@ -57,7 +57,7 @@ class BootstrapRounds:
         return result
 
     def _on_fault(self, address: Address, fault: PeerFault) -> None:
-        """Looks for a sign of a map at an address that has accepted the connection, but failed the sync."""
+        """Looks for evidence of a map at an address that has accepted the connection, but failed the sync."""
         is_worth_asking = self._bootstrap.phase is Phase.COPYING and fault.state in (State.SUSPECT, State.REJECTED)
         readiness = self._ask_readiness(address) if is_worth_asking else Readiness.UNKNOWN
         if readiness is Readiness.OTHER_CLUSTER:  # the sync can't show that if TLS fails

@@ -1,7 +1,7 @@
 """Decides when a new node may stop copying, although no ready peer has given it the map. No I/O, and no state.
 
 With BOOTSTRAP_POLICY=strict, a node starts without the map only if each listed address has itself said that it has none
-for this cluster, or gives no sign of a running node. Being in the ready list (READY_DNS_NAME) is such a sign.
+for this cluster, or gives no evidence of a running node. Being in the ready list (READY_DNS_NAME) is such evidence.
 
 Each listed address has one `Verdict`. The first row that matches says how long the node waits without progress:
 
@@ -137,7 +137,7 @@ def strict_wait(cause: str, stalled_after: float) -> Wait:
     return Wait(math.inf, f"{cause} {STRICT}", stalled_after, by_policy=True)
 
 
-def is_sign_of_map(verdict: Verdict) -> bool:
+def is_evidence_of_map(verdict: Verdict) -> bool:
     """Returns whether a verdict makes a strict node wait without a limit."""
     return verdict in _BLOCKING
 
@@ -150,7 +150,7 @@ def is_worth_asking(verdict: Verdict, is_strict: bool) -> bool:
 def decide(findings: Sequence[Finding], situation: Situation) -> Wait:
     """Returns the wait for the findings on all listed addresses, by the table above."""
     is_copying = Finding(Verdict.HAS_MAP) in findings
-    blocking = [cause for verdict, cause in findings if is_sign_of_map(verdict)]
+    blocking = [cause for verdict, cause in findings if is_evidence_of_map(verdict)]
     if situation.is_strict and (blocking or situation.is_called):
         if is_copying:
             return Wait(math.inf, _COPYING)

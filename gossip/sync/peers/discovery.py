@@ -24,7 +24,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from io import StringIO
 from ipaddress import ip_address
-from itertools import chain
+from itertools import chain, pairwise
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from gossip.config.settings import Settings
@@ -75,12 +75,15 @@ OUTDATED_SECONDS = 40.0
 """How long a starting node keeps looking for peers if no node answers at the Service's addresses, or if DNS fails. Many
 clusters cache DNS answers for 30 s."""
 
+NO_SIDECAR_ADVICE = "if it has no sidecar, remove the label by which the Services select it"
+"""For a pod in the ready list that gives no answer."""
+
 _NO_SUCH_HOST = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
 
 log = logging.getLogger("gossipcar.peers")
 
 
-class Blindness(NamedTuple):
+class LookupProblem(NamedTuple):
     """Why discovery can't tell whether peers exist."""
 
     reason: str
@@ -131,7 +134,7 @@ class Discovery(Daemon, ABC, Generic[Query]):
         `any_node_answers` says whether a node of the cluster, possibly this node, runs at an address from that lookup.
         """
 
-    def blindness(self, any_node_answers: bool) -> Blindness | None:
+    def lookup_problem(self, any_node_answers: bool) -> LookupProblem | None:
         """Returns why this discovery source can't tell whether peers exist; None if it can.
 
         A failed lookup doesn't count if earlier or other lookups found addresses, and a node answers at one of them
@@ -139,7 +142,7 @@ class Discovery(Daemon, ABC, Generic[Query]):
         """
         if self.failure and not (self.addresses and any_node_answers):
             reason = "DNS does not answer, so this node cannot find the peers that may have the map"
-            return Blindness(reason, may_be_dns_lag=False)
+            return LookupProblem(reason, may_be_dns_lag=False)
         return None
 
     def start(self, is_urgent: Callable[[], bool] = lambda: False) -> None:
@@ -364,6 +367,21 @@ def search_names(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
     return list(dict.fromkeys([as_written, *searched] if has_enough_dots else [*searched, as_written]))
 
 
+def service_name(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "dns.name.Name | None":
+    """Returns the fully qualified name of a Service: `SERVICE`, `SERVICE.NAMESPACE`, or its full name.
+
+    Returns None for any other name, or outside a pod, whose search list has `NAMESPACE.svc.DOMAIN svc.DOMAIN`.
+    """
+    import dns.name
+
+    relative = dns.name.from_text(str(name), origin=None)
+    for namespace, services in pairwise(resolver.search):
+        if services.labels[0] == b"svc" and namespace.labels[1:] == services.labels and not relative.is_absolute():
+            full = relative.derelativize({1: namespace, 2: services}.get(len(relative), dns.name.root))
+            return full if full.is_subdomain(services) else None
+    return None
+
+
 class DnsDiscovery(Discovery[str]):
     """Finds peers through one DNS name: by its A and AAAA records, or by its SRV records if the name starts with
     `_`."""
@@ -429,12 +447,12 @@ class DnsDiscovery(Discovery[str]):
             return 0.0 if any_node_answers else OUTDATED_SECONDS
         return OUTDATED_SECONDS if self.failure else EMPTY_SECONDS
 
-    def blindness(self, any_node_answers: bool) -> Blindness | None:
-        if (blindness := super().blindness(any_node_answers)) or self._has_listed:
-            return blindness
-        return Blindness(
-            f"{self._name} has no addresses, not even this node's: it must be a headless Service that selects this "
-            "pod, with publishNotReadyAddresses",
+    def lookup_problem(self, any_node_answers: bool) -> LookupProblem | None:
+        if (problem := super().lookup_problem(any_node_answers)) or self._has_listed:
+            return problem
+        return LookupProblem(
+            f"{self._name} has no addresses, not even this node's: a DNS cache may need 30 s to list a new Service; "
+            "otherwise, make it a headless Service that selects this pod, with publishNotReadyAddresses",
             may_be_dns_lag=True,
         )
 
@@ -475,7 +493,7 @@ class DnsDiscovery(Discovery[str]):
         resolver = self._make_resolver()
         resolver.timeout = LOOKUP_SECONDS / 4
         failure: Exception | None = None
-        for candidate in search_names(resolver, name):
+        for candidate in self._candidates(resolver, name):
             lifetime = min(LOOKUP_SECONDS, self._deadline - time.monotonic())
             if lifetime <= 0:
                 raise failure or TimeoutError(f"no time left to look up {candidate}")
@@ -495,6 +513,9 @@ class DnsDiscovery(Discovery[str]):
         if failure:
             raise failure
         return None
+
+    def _candidates(self, resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "list[dns.name.Name]":
+        return search_names(resolver, name)
 
     def _srv_hosts(self, answer: "dns.resolver.Answer", record: "dns.rdtypes.IN.SRV.SRV") -> list[str]:
         """Returns the IP addresses of an SRV record's target: from the answer if it has them, else by more lookups."""
@@ -519,6 +540,12 @@ class ReadyPods(DnsDiscovery):
 
     def search_seconds(self, any_node_answers: bool) -> float:
         return EMPTY_SECONDS if self.failure else 0.0  # an empty list is usual: no pod is ready at a first install
+
+    def _candidates(self, resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "list[dns.name.Name]":
+        """An empty list looks like an unknown name, so the search would go on in the machine's domains. A wildcard or
+        a failure there would then stand for a ready pod."""
+        full_name = service_name(resolver, name)
+        return [full_name] if full_name else search_names(resolver, name)
 
 
 def find_ready_pods(settings: Settings) -> ReadyPods | None:

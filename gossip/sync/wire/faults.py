@@ -3,8 +3,8 @@
 | outcome | fault | a node with the map may run there |
 | --- | --- | --- |
 | a node's 403 that names another cluster | `OtherCluster` | no |
-| no answer in time, or half an answer | `PeerTimedOut`, `PeerFault` | no sign of one |
-| the connection is closed, or a proxy's 502 to 504 | `NobodyListens` | no sign of one |
+| no answer in time, or half an answer | `PeerTimedOut`, `PeerFault` | no evidence of one |
+| the connection is closed, or a proxy's 502 to 504 | `NobodyListens` | no evidence of one |
 | another error that nodes send, or an unknown reason code | `PeerRefused` and its subclasses | yes |
 | a TLS error, or an answer without a valid signature | `TlsFailed`, `NotAuthenticated` | yes |
 | anything else | `UnexpectedAnswer` | yes |

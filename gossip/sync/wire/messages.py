@@ -22,19 +22,19 @@ class State(Enum):
     `gossip.sync.peers.membership` lists which traffic an address gets in each state.
     """
 
-    NEW = "new"
+    NEW = auto()
     """No request to the address has finished yet, or a message arrived from there after requests had failed."""
-    ALIVE = "running"
+    ALIVE = auto()
     """A node of this cluster answered the latest request."""
-    SUSPECT = "failing"
+    SUSPECT = auto()
     """The address accepts connections, but the latest request failed."""
-    REJECTED = "rejecting"
+    REJECTED = auto()
     """Something there turns this node away: a proxy, another program, or a node with other credentials."""
-    UNREACHABLE = "silent"
+    UNREACHABLE = auto()
     """Connection attempts get no response, not even a refusal."""
-    DEAD = "stopped"
+    DEAD = auto()
     """The host refuses connections, because no process listens on the peer port."""
-    LEFT = "gone"
+    LEFT = auto()
     """The node has announced that it is leaving, or belongs to another cluster."""
 
 
@@ -47,7 +47,7 @@ class PeerFault(Exception):
     """The membership state that the peer's address gets after this fault."""
     refusal = ""
     """The cause, for the operator, if something has answered at the address, so that a node with the map may run there.
-    Empty if the failure is no sign of a running node."""
+    Empty if the failure is no evidence of a running node."""
     is_timeout = False
     """Whether nothing came back in time, so that the peer may only be slow."""
 

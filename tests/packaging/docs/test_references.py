@@ -36,8 +36,9 @@ def test_each_status_is_explained() -> None:
     assert {*Api().get_json("/openapi.json")["components"]["responses"]} <= {*explained}
 
 
-def test_fields_of_stats_and_peers() -> None:
-    with cluster([[], []]) as (node, _):
+def test_fields_of_stats_and_peers(tmp_path) -> None:
+    (tmp_path / "flags.json").write_text('{"flags/a": true}')
+    with cluster([[f"--seed-file={tmp_path}/flags.json", "--managed-prefixes=flags/"]] * 2) as (node, _):
         stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
     assert sorted(first_column(tables(REPORTS, "Statistics")[0])) == sorted(stats)
     schemas = Api().get_json("/openapi.json")["components"]["schemas"]  # the page leaves these fields to OpenAPI

@@ -23,6 +23,8 @@ CROWD_SESSIONS = 80
 STEP_SECONDS = 3
 """Mean time between two requests of a pod's users."""
 YEAR_SECONDS = 365 * 86400
+MAX_TOKENS = 200
+"""Each delete that is undone leaves a token for good, and those would fill a small map."""
 SAME_INSTANT_SECONDS = 0.001
 """Of two writes at the same instant, either may win. No user gets from one pod to another so fast."""
 
@@ -92,7 +94,8 @@ class Application:
         if self.uses_tokens:
             if len(self._tokens) > 6:
                 self._delete_any_key(sidecar)
-            self._tokens.append(self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS])))
+            if len(self._checks.values_of(sidecar)) < MAX_TOKENS:
+                self._tokens.append(self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS])))
         if not sidecar.bootstrap.reads.is_open:
             return  # a renewal would wait, and fail
         self._sessions = [key for key in self._sessions if self._survival.is_live(key)]

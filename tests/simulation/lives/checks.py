@@ -96,7 +96,7 @@ class Checks:
         self._excuse, self._on_risk = excuse, on_risk
         self._truths = {}
         self._mistimed = set()
-        """The keys whose timestamp is from a wrong clock, or whose tombstone such a clock has dropped early."""
+        """The keys whose timestamp is from a wrong clock, or whose tombstone it has dropped or dated early."""
         is_small = settings.max_store_bytes < 2**20
         self._tombstone_seconds = min(settings.tombstone_ttl, 300 if is_small else math.inf)
         self._recent_seconds = 0.75 * min(settings.tombstone_ttl, 300)
@@ -194,8 +194,9 @@ class Checks:
             return
         truth, age = self._truths[sidecar], self._timeline.age
         is_ahead = entry and entry.stamp > self._timeline.wall_micros() + MICROS
-        is_dropped_early = not entry and key in truth.tombstones and sidecar.pod.machine.clock_lead > 0
-        if is_ahead or is_dropped_early:
+        lead = sidecar.pod.machine.clock_lead if key in truth.tombstones else 0
+        is_dropped_early, is_dated_back = not entry and lead > 0, entry and entry.value is None and lead < 0
+        if is_ahead or is_dropped_early or is_dated_back:
             self._mistimed.add(key)
         truth.tombstones.discard(key)
         if entry and entry.value is not None:

@@ -58,12 +58,14 @@ class Deletes:
 
     def _knows_of_fault(self, sidecar):
         """Returns whether the sidecar's reports show a fault, or must show one by now."""
-        if sidecar.readyz().status != 200 or sidecar.node.ports.status.public_stats()["failingPeers"]:
+        failing = sidecar.node.ports.status.public_stats()["failingPeers"].split(",")
+        peers = [other for other in self._sidecars if other.settings.cluster_name == sidecar.settings.cluster_name]
+        if sidecar.readyz().status != 200 or any(f"{peer.pod.host}:46747" in failing for peer in peers):
             return True
         machine, long_ago = sidecar.pod.machine, self._timeline.now - NOTICE_SECONDS
         if not (machine.is_cut_off and sidecar.started_at < machine.cut_off_at < long_ago):
             return False
-        others = (other for other in self._sidecars if other.pod.machine is not machine)
+        others = (other for other in peers if other.pod.machine is not machine)
         return sidecar.resumed_at < long_ago and any(other in sidecar.partners for other in others)
 
     def _on_change(self, sidecar, key, old, entry):
@@ -74,9 +76,12 @@ class Deletes:
         if entry and entry.value is None and not entry.expires_at:
             delete.holders.add(sidecar)
         elif sidecar in delete.holders:
-            delete.holders.remove(sidecar)
-            if self._timeline.age - delete.at >= self._shortest_life:
-                delete.excuse = delete.excuse or Excuse.PARTITION_OUTLASTS_TOMBSTONE
+            self._remove_holder(delete, sidecar)
+
+    def _remove_holder(self, delete, sidecar):
+        delete.holders.remove(sidecar)
+        if self._timeline.age - delete.at >= self._shortest_life:
+            delete.excuse = delete.excuse or Excuse.PARTITION_OUTLASTS_TOMBSTONE
 
     def on_exit(self, sidecar):
         self._sidecars.remove(sidecar)
@@ -87,7 +92,8 @@ class Deletes:
             if delete.holders == {sidecar} and not heir.successor:
                 excuse = Excuse.CRASH_OF_LAST_HOLDER if heir.has_crashed else Excuse.NO_SUCCESSOR_IN_TIME
                 delete.excuse = delete.excuse or excuse
-            delete.holders.discard(sidecar)
+            if sidecar in delete.holders:
+                self._remove_holder(delete, sidecar)
 
     def check_reads(self):
         """Reads each deleted key. Call this when the pods have one map."""

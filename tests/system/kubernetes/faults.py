@@ -27,4 +27,4 @@ def partition(script: str, machine: str) -> Iterator[None]:
     try:
         yield
     finally:
-        subprocess.run([script, "mend", machine], check=True, timeout=60)
+        subprocess.run([script, "repair", machine], check=True, timeout=60)

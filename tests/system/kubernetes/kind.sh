@@ -31,7 +31,7 @@ down() { kind delete cluster --name $NAME --kubeconfig "$KUBECONFIG"; }
 
 case ${1:-} in
     cut) peer_port_rule -I "$2" ;;
-    mend) peer_port_rule -D "$2" ;;
+    repair) peer_port_rule -D "$2" ;;
     up | load | off | on | dns | cache | down) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$0" ;;
 esac

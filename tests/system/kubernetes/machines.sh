@@ -6,7 +6,7 @@
 #     machines.sh off NAME      cut the power of a machine
 #     machines.sh on NAME       start it again
 #     machines.sh cut NAME      drop the peer port's traffic from and to a machine's pods
-#     machines.sh mend NAME     let it pass again
+#     machines.sh repair NAME   let it pass again
 #     machines.sh dns off|on    freeze the DNS server, so that lookups time out, or let it continue
 #     machines.sh cache on|off  let the DNS server cache answers for 30 s, or end that
 #     machines.sh down          stop everything
@@ -267,7 +267,7 @@ peer_port_rule() { # peer_port_rule -I|-D NAME
 
 case ${1:-} in
     cut) peer_port_rule -I "$2" ;;
-    mend) peer_port_rule -D "$2" ;;
+    repair) peer_port_rule -D "$2" ;;
     up | load | off | on | dns | cache | down | _control_plane | _power | _machine) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$SELF" ;;
 esac

@@ -45,7 +45,8 @@ def test_node_waits_until_dns_has_dropped_a_silent_pod_and_no_longer(fault):
     case.fail(A, fault)
     assert (bool(reason_after(case, 39)), case.bootstrap.is_stalled()) == (True, False)
     assert reason_after(case, 3600) == (
-        f"{WAITS_FOR_A}Kubernetes lists as ready, but which gives no answer; unless its machine has just failed, allow "
+        f"{WAITS_FOR_A}Kubernetes lists as ready, but which gives no answer; if it has no sidecar, remove the label by "
+        "which the Services select it; otherwise, unless its machine has just failed, allow "
         "port 46747 in your network policy or mesh, or undo a change of PEER_PORT (BOOTSTRAP_POLICY=strict)"
     )
     assert (case.bootstrap.is_stalled(), case.bootstrap.next_peer()) == (True, A)

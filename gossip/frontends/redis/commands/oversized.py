@@ -23,7 +23,7 @@ def discard_outdated(database: Database, executor: Executor, command: OversizedC
         keyspace.delete(outdated_keys(database, command.name, command.args))
 
     if _disposable_names(database, command.name, command.args):
-        with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can mend
+        with suppress(WriteRefused):  # the client must learn of the size, which is the error that it can correct
             executor.run(delete, (), READ_WRITE, is_slow=len(command.args) > MAX_SHORT_WRITES)
 
 
