@@ -1,14 +1,17 @@
 """The ready Service stalls a rollout beside a closed peer port, and delays neither a first install nor a recovery."""
 
 import json
+import re
 import time
 from contextlib import ExitStack
 
 import pytest
 
 from tests.packaging.manifests.documented import BLOCK_SETUP
+from tests.support.nodes import ROOT
 from tests.system.kubernetes.application import Application, kubectl, wait_until
 from tests.system.kubernetes.faults import partition, switch
+from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Block, Chart
 
 pytestmark = [pytest.mark.release, pytest.mark.usefixtures("dns_cache")]
@@ -59,6 +62,29 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
         assert not {*old} & {*install.pod_names()}
         application.assert_no_request_failed()
         application.assert_confirmed_writes_are_in(install.pod_names())
+
+
+def test_pod_without_a_sidecar_is_named_and_the_runbook_brings_the_application_back():
+    (remedy,) = re.findall(r"kubectl set env .*READY_DNS_NAME-", (ROOT / "docs/runbook.md").read_text())
+    with Application("label") as application:
+        application.shell(BLOCK_SETUP[1])
+        program = "python", "-c", "import signal; signal.pause()"
+        application.run(
+            "run", "other", f"--image={PUBLISHED}", "--labels=gossipcar=shop-peers", "--command", "--", *program
+        )
+        application.run("wait", "--for=condition=Ready", "pod/other")
+        install = Block(application, "shop")
+        install.apply()
+        wait_until(lambda: sum("running" in sidecar_of(pod)["state"] for pod in install.running_pods()) == 3, 90)
+        pod = install.pod_names()[0]
+        wait_until(lambda: "if it has no sidecar" in application.run("logs", pod, "-c", "gossipcar"), 90, pause=2)
+        wait_until(lambda: "if it has no sidecar" in "".join(application.doctor(pod)[1]), 120, pause=10)
+        application.shell(remedy)
+        began = time.monotonic()
+        wait_until(lambda: any(sidecar_of(pod)["ready"] for pod in install.running_pods()), 120, pause=1)
+        print(f"a sidecar is ready {time.monotonic() - began:.0f} s after the remedy")
+        install.wait()
+        assert install.redis("SET session ann") == ["+OK"]
 
 
 def test_first_rollout_with_the_sidecar_does_not_wait_for_the_pods_without_it():

@@ -26,6 +26,7 @@ from gossip.sync.peers.discovery import (
     DnsDiscovery,
     DnsUnavailable,
     HostDiscovery,
+    ReadyPods,
     known_peers,
     split_by_kind,
     valid_lines,
@@ -423,6 +424,40 @@ def test_service_takes_one_query_per_record_type_whatever_the_domain_of_the_clus
     discovery.refresh()
     assert [address.host for address in discovery.addresses] == ["10.0.0.1"]
     assert fake.asked == ["A", "AAAA"]
+
+
+def resolver_in_pod(outside: Any) -> FakeResolver:
+    """Returns the resolver of a pod in the namespace `shop`. `outside` is the result for each name of the company."""
+    fake = FakeResolver(A=NXDOMAIN, AAAA=NXDOMAIN)
+    domains = "shop.svc.cluster.local", "svc.cluster.local", "cluster.local", "company"
+    fake.search, fake.ndots = tuple(map(dns.name.from_text, domains)), 5
+    for name in ("ready", "ready.shop", "ready.shop.svc", "ready.shop.svc.cluster.local"):
+        fake.results[f"{name}.company.", "A"] = outside
+    return fake
+
+
+@pytest.mark.parametrize("outside", [records("192.0.2.1"), Timeout], ids=["wildcard", "failure"])
+@pytest.mark.parametrize(
+    "name", ["ready", "ready.shop", "ready.shop.svc", "ready.shop.svc.cluster.local", "Ready.shop.SVC.cluster.local."]
+)
+def test_ready_list_in_a_pod_is_looked_up_only_in_the_domain_of_the_cluster(name: str, outside: Any) -> None:
+    fake = resolver_in_pod(outside)
+    ready_pods = ReadyPods(name, 99, 1.0, lambda: cast(dns.resolver.Resolver, fake))
+    ready_pods.refresh()
+    assert (ready_pods.addresses, ready_pods.failure, fake.asked) == ((), None, ["A", "AAAA"])
+    fake.results[name if name.endswith(".") else "ready.shop.svc.cluster.local.", "A"] = records("10.0.0.1")
+    ready_pods.refresh()
+    assert ready_pods.addresses == (Address("10.0.0.1", 99),)
+
+
+@pytest.mark.parametrize(("name", "is_in_pod"), [("ready.shop.svc.clusterset.local", True), ("ready", False)])
+def test_ready_list_outside_the_cluster_is_still_found(name: str, is_in_pod: bool) -> None:
+    fake = resolver_in_pod(outside=records("10.0.0.1"))
+    fake.results["ready.shop.svc.clusterset.local.", "A"] = records("10.0.0.1")
+    fake.search = fake.search if is_in_pod else fake.search[-1:]
+    ready_pods = ReadyPods(name, 99, 1.0, lambda: cast(dns.resolver.Resolver, fake))
+    ready_pods.refresh()
+    assert ready_pods.addresses == (Address("10.0.0.1", 99),)
 
 
 def test_missing_dns_configuration_is_reported_at_start() -> None:
