@@ -130,13 +130,19 @@ class FeatureHooks(Hooks):
         elif key.startswith(FLAG_PREFIX):
             self._flags.on_change(key, old, new)
         self._listing.on_change(key, old, new)
-        # A tombstone for a key without a value, such as a blind one, shows watchers nothing. A counter needs no entry.
-        if (new and new.value is not None) or (old and old.value is not None) or key in self._counter_keys:
+        if self._changes.recording and self._concerns_watchers(key, old, new):
             self._changes.on_change(key, old, new)
         # The counters may change shards, and watchers must see those changes after the change that caused them.
         self._counters.on_change(key, old, new)
         for listener in self._listeners:
             listener(key, old, new)
+
+    def _concerns_watchers(self, key: bytes, old: Entry | None, new: Entry | None) -> bool:
+        """Returns False if clients can't have seen a value before or after the change, as with a blind tombstone."""
+        value = next((entry for entry in (new, old) if entry and entry.value is not None), None)
+        if value is None:
+            return key in self._counter_keys  # a counter needs no entry of its own
+        return key[0] != INTERNAL or not self._counters.is_blindly_deleted(key, value)
 
     def after_change(self) -> None:
         self._gc_freezer.freeze_if_due()

@@ -161,6 +161,14 @@ class CounterBuffer:
         followed = follow_plain(shard, plain, now) if plain else None
         return newest(entry, encode_shard(followed)) if followed else entry
 
+    def is_blindly_deleted(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether an internal entry is a shard that a blind tombstone supersedes."""
+        plain = self._table.find(client_key(key))
+        if not plain or blind_mark_of(plain.attributes) is None:
+            return False
+        shard = decode_shard(key, entry)
+        return shard is not None and shard.base.write_id < plain.write_id
+
     def reconcile(self, name: bytes) -> None:
         """Updates the shards of the counter `name` to match its plain entry.
 

@@ -134,6 +134,20 @@ def test_increments_that_follow_the_delete_count(steps, total, ttl):
     assert (pod.store.get(b"hits") is None) == bool(ttl or not total)
 
 
+def test_watchers_see_the_delete_only_where_the_key_had_a_value():
+    pod = Pod().cut()
+    pod.other.put(b"session", b"ann")
+    pod.other.counters.add(b"hits", 10, b"")
+    shard = pod.other.counters.own_shard_key(b"hits")
+    for store in (pod.store, pod.other):
+        store.changes.start(wake=lambda: None)
+    pod.later().tombstones_of(b"session", b"hits", b"nowhere")
+    pod.store.merge([(shard, pod.other.get_stored(shard))])  # as a push that was under way
+    pod.heal()
+    assert pod.store.changes.latest == 0
+    assert sorted(change.key for change in pod.other.changes.since(0, 10, 10)) == [b"hits", b"session"]
+
+
 def test_full_map_takes_the_tombstones_and_evicts_nothing():
     pod = Pod(limits=StoreLimits(store_bytes=2**20)).cut()
     cached = numbered(16, b"cached")
