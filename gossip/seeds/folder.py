@@ -26,6 +26,7 @@ from gossip.seeds.parser import explain_flags
 _CURRENT_VERSION = "..data"
 _ATTEMPTS = 5
 
+_IGNORED = re.compile(r"^\.|~$")
 _DOCUMENT = re.compile(r".+\.(json|ya?ml|env|properties|toml)", re.IGNORECASE)
 
 
@@ -76,10 +77,10 @@ def read_folder(path: str, prefix: str, max_bytes: int, max_value_bytes: int) ->
 
 
 def _list(path: str) -> list[os.DirEntry[str]]:
-    """Returns the files and folders that are not hidden, by name."""
+    """Returns the files and folders by name, except hidden ones and editors' backups."""
     current = os.path.join(path, _CURRENT_VERSION)
     with os.scandir(current if os.path.isdir(current) else path) as entries:
-        return sorted((entry for entry in entries if not entry.name.startswith(".")), key=lambda entry: entry.name)
+        return sorted((entry for entry in entries if not _IGNORED.search(entry.name)), key=lambda entry: entry.name)
 
 
 def _read_once(path: str, prefix: str, max_bytes: int, max_value_bytes: int) -> tuple[dict[bytes, Item], list[str]]:

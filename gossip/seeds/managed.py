@@ -22,7 +22,7 @@ DIGEST_STATISTIC = "seedDigest"
 """The statistic in which a node tells its peers the digest of its file."""
 
 UNVERIFIED_STATISTIC = "seedUnverified"
-"""The statistic of a node that doesn't know whether a pod followed the file when the keys were changed by hand."""
+"""Set until `verify` has run, and while keys differ that may have changed while no pod managed them."""
 
 PREVAIL_SECONDS = 300
 """Another file that stays applied for longer is a problem. A mount's lag and most rollouts are shorter."""

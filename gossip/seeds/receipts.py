@@ -5,7 +5,7 @@ that led to it. A node whose file is another one applies that file when it wins:
 
 | the node's file | wins |
 | --- | --- |
-| is newer, and is no ancestor, or has changed in this running pod | at once |
+| is newer, and either is no ancestor or has changed while the pod ran | at once |
 | is newer, but is an ancestor that the pod has started with | when its rivals are gone |
 | is older | likewise, but no sooner than `MOUNT_LAG_SECONDS` after the applied file was mounted |
 

@@ -327,7 +327,7 @@ def _what_is_at_stake(address: Address, is_ready: bool) -> str:
     """Returns the consequences of a pod's silence, and what to do. `is_ready` says whether the ready list has it."""
     if is_ready:
         return (
-            f"Kubernetes lists this pod as ready: {NO_SIDECAR_ADVICE}. Otherwise, don't delete it, but allow port "
+            f"Kubernetes lists this pod as ready: {NO_SIDECAR_ADVICE}. Otherwise, keep the pod, and allow port "
             f"{address.port} between the pods. Until then, the pods miss each other's writes, and a rollout stalls"
         )
     return (

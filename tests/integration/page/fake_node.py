@@ -51,6 +51,7 @@ class FakeNode:
             "nEntriesIn": 5, "nEntriesOut": 0, "nNewsOut": 0, "nNewsDropped": 0, "travelSecsP50": "0.004",
             "travelSecsP99": "0.032", "nMemcachedReqs": 0, "nRedisReqs": 0,
             "nCacheHits": 0, "nCacheMisses": 0, "nEvictions": 0, "nUnackedWrites": 0, "refusedCommands": "",
+            "mapSince": "2027-01-14T08:00:00Z",
             "fill": "0.1254", "subscriptions": 3, "nMessagesPublished": 1500, "nAtomicCommands": 0,
             "failedAtomicCommands": "", "atomicFallbacks": "",
             "nStrangerReqs": 0, "nearLimits": "", "evictionPolicy": "volatile-lru",

@@ -60,6 +60,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
         "Keys": "12",
         "Size": "4.6 KiB",
         "Fill level": "12.5 %",
+        "Exists since": "2027-01-14 08:00:00 UTC",
         "Eviction policy": "volatile-lru",
         "LRU evictions": "0",
         "Hit rate": "\N{EN DASH}",

@@ -18,7 +18,7 @@ class Excuse(Enum):
 
     SAME_FILE_AT_ONCE = "Pods that get a file within one gossip round may each apply it"
     FILE_WITHOUT_POD = "With generated ConfigMaps, the applied file gives way if no running pod has it for 15 s"
-    UNSEEN_ROLLBACK = "A release stays an ancestor if its rollback doesn't bring an ancestor back"
+    UNSEEN_ROLLBACK = "A rolled-back file stays an ancestor if the rollback applies no ancestor"
 
 
 class _Put(NamedTuple):

@@ -55,7 +55,7 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
             assert any("level=warning" in line and "which Kubernetes lists as ready" in line for line in log)
             for pod in (new, old[0]):
                 status, problems = application.doctor(pod)
-                assert (status, "don't delete it, but allow port 46747" in "".join(problems)) == (1, True)
+                assert (status, "keep the pod, and allow port 46747" in "".join(problems)) == (1, True)
         opened = time.monotonic()
         install.wait()
         print(f"the rollout ended {time.monotonic() - opened:.0f} s after the repair")

@@ -87,7 +87,9 @@ def test_value_of_one_line_loses_its_line_break_and_others_stay(tmp_path, conten
 
 
 def test_hidden_files_are_no_keys_and_a_subfolder_or_a_mistyped_flag_is_named(tmp_path):
-    write_files(tmp_path, {".hidden": b"1", "a": b"False\n", "theme.json": b'{"a": 1}', "deploy.env": b"prod"})
+    write_files(
+        tmp_path, {".hidden": b"1", "a~": b"1", "a": b"False\n", "theme.json": b'{"a": 1}', "deploy.env": b"prod"}
+    )
     (tmp_path / "old").mkdir()
     assert load(tmp_path) == (
         {"flags/a": b"False", "flags/theme.json": b'{"a": 1}', "flags/deploy.env": b"prod"},
