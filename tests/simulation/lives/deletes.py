@@ -60,7 +60,8 @@ class Deletes:
         """Returns whether the sidecar's reports show a fault, or must show one by now."""
         failing = sidecar.node.ports.status.public_stats()["failingPeers"].split(",")
         peers = [other for other in self._sidecars if other.settings.cluster_name == sidecar.settings.cluster_name]
-        if sidecar.readyz().status != 200 or any(f"{peer.pod.host}:46747" in failing for peer in peers):
+        serving = (f"{peer.pod.host}:46747" for peer in peers if peer.has_been_ready)
+        if sidecar.readyz().status != 200 or any(address in failing for address in serving):
             return True
         machine, long_ago = sidecar.pod.machine, self._timeline.now - NOTICE_SECONDS
         if not (machine.is_cut_off and sidecar.started_at < machine.cut_off_at < long_ago):

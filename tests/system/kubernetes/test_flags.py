@@ -40,7 +40,7 @@ while Client().get("flags/crash") != b"on":
     time.sleep(1)
 """
 """An application that a flag ends."""
-METRICS = "from urllib.request import urlopen; print(urlopen('http://localhost/metrics').read().decode())"
+METRICS = "from urllib.request import urlopen; print(urlopen('http://localhost:46747/metrics').read().decode())"
 KILLED = SECOND | {"flags/beta": "false"}
 (APPLY,) = commands(FLAGS_PAGE, "configmap")
 PUT = commands(FLAGS_PAGE, "put flags/beta false")[0].replace("live-shop", "shop")
@@ -73,13 +73,17 @@ class Shop:
         """Checks that each pod keeps these flags for some time."""
         end = time.monotonic() + seconds
         while time.monotonic() < end:
-            self.check(step, flags, seconds=0)
+            self._wait_for(step, flags, seconds=0)
             time.sleep(2)
 
     def check(self, step, flags, seconds=120):
-        began, listing = time.monotonic(), "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
-        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=2)
+        began = time.monotonic()
+        self._wait_for(step, flags, seconds)
         print(f"{step}: {time.monotonic() - began:.0f} s")
+
+    def _wait_for(self, step, flags, seconds):
+        listing = "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
+        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=2)
         assert {text.count("=ann") for text in self.in_each_pod("keys", "--prefix=session:", "--values")} == {100}
 
 
@@ -150,16 +154,23 @@ def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises
         shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{APPLY}\nkubectl apply -f shop.yaml")
         shop.install.wait()
         shop.log_in()
-        shop.ship(SECOND, f"{APPLY}\nkubectl apply -f job.yaml")
-        application.run("wait", "--for=condition=complete", "--timeout=60s", "job/short")
-        assert "applied SEED_FILE" in application.run("logs", "job/short", "-c", "gossipcar")
+        for attempt in range(3):  # by chance, a kubelet can update a running pod's mount before the Job starts
+            flags = SECOND | {"flags/attempt": attempt}
+            shop.ship(flags, f"{APPLY}\nkubectl replace --force -f job.yaml")
+            application.run("wait", "--for=condition=complete", "--timeout=60s", "job/short")
+            shop.check("a Job's file", flags, seconds=5)
+            if "applied SEED_FILE" in application.run("logs", "job/short", "-c", "gossipcar"):
+                break
+        else:
+            pytest.fail("no Job has applied its file")
         application.shell(PUT)
-        shop.hold("a put after a Job", KILLED, seconds=130)
+        killed = flags | {"flags/beta": "false"}
+        shop.hold("a put after a Job", killed, seconds=130)
         assert shop.gauges() == [0, 0, 0]
 
         shop.ship(SECOND, APPLY.replace("--from-env-file=flags.env", "--from-file=flags.json"))
         wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=2)
-        shop.check("a broken file", KILLED, seconds=0)
+        shop.check("a broken file", killed, seconds=0)
 
 
 def test_with_a_generated_config_map_through_a_paused_rollout_and_an_undo(tmp_path):
