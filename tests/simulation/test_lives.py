@@ -16,6 +16,7 @@ from tests.support.nodes import ROOT
 BATCHES = 5
 
 FOUND_BY = {
+    "no_blind_deletes": (7, "undone delete"),
     "no_staleness": (745, "resurrection"),
     "any_map_makes_stale": (1150, "needless verdict"),
     "wrong_pod_is_stale": (1179, "needless verdict"),
@@ -38,27 +39,42 @@ FOUND_BY = {
 }
 """For each planted fault: a seed that finds it, and the check that fails."""
 
+NEEDS_ROAMING = {"no_blind_deletes"}
+
+RARE_LIVES = {
+    901: "needless verdict",  # a stale pod turns stale once more within the same sync, and removes nothing more
+    1281: "resurrection",  # a clock that was set back has made the map look like another one to two paused pods
+    1491: "resurrection",  # two pods turn stale together, and get the value back from a new pod that has copied it
+    1798: "resurrection",  # the writer is paused just after its write, and before a sync counts again
+    2065: "resurrection",  # a stale pod keeps what its cut-off predecessor wrote after its last sync
+}
+"""The lives that meet a limit of "Stale nodes" or "Wrong clocks" in Mechanisms, in a way that `checks.py` can't
+follow. Each has TOMBSTONE_TTL=10."""
+
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_no_life_fails_a_check(batch, is_full_run):
     excuses, failures = Counter(), []
     for seed in range(batch, 3000 if is_full_run else 50, BATCHES):
         life = Life(seed)
-        if violation := life.run():
+        violation = life.run()
+        if (violation and violation.check) != RARE_LIVES.get(seed):
             failures.append(f"python -m tests.simulation.lives {seed}  # {violation}")
         excuses.update(life.excuses)
         gc.collect()  # earlier lives would hold gigabytes, because tests/conftest.py makes a full GC rare
     print(report(excuses))
-    assert not failures, "\n".join(["these lives fail:", *failures])
+    assert not failures, "\n".join(["these lives fail, or no longer belong in RARE_LIVES:", *failures])
 
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_life_passes_but_not_with_a_planted_fault(fault, monkeypatch):
     seed, check = FOUND_BY[fault]
-    assert not Life(seed).run()
+    users_roam = fault in NEEDS_ROAMING
+    assert not Life(seed, users_roam).run()
     FAULTS[fault](monkeypatch.setattr)
-    violation = Life(seed).run()
-    assert violation, f"find another seed: python -m tests.simulation.lives 0-999 --fault={fault}"
+    violation = Life(seed, users_roam).run()
+    options = f"--fault={fault}" if users_roam else f"--fault={fault} --no-roaming"
+    assert violation, f"find another seed: python -m tests.simulation.lives 0-999 {options}"
     assert violation.check == check
 
 
@@ -93,6 +109,10 @@ def test_repair_by_a_shared_wrong_clock_excuses_a_shortened_ttl():
 
 def test_renewal_survives_at_a_peer_that_has_renewed_the_value_for_longer():
     assert not Life(31176, users_roam=False).run()
+
+
+def test_copy_that_outlasts_the_tombstones_brings_no_deleted_key_back():
+    assert not Life(3409, users_roam=False).run()
 
 
 def test_crash_after_two_handovers_is_a_crash_of_the_last_holder():
