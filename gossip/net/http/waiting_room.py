@@ -111,10 +111,10 @@ class WaitingRoom:
 
         Two calls must see the turn, so that a pause of the process doesn't count as a stuck request.
         """
-        polled_at, now = self._seen_turn_at, time.monotonic()
-        if polled_at is None:
+        seen_at, now = self._seen_turn_at, time.monotonic()
+        if seen_at is None:
             self._seen_turn_at = now
-        elif now - polled_at >= _STUCK_SECONDS:
+        elif now - seen_at >= _STUCK_SECONDS:
             for leader in self._turn.copy():
                 self._replace(leader)
 
