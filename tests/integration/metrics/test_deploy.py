@@ -33,7 +33,7 @@ def run(*arguments: str | Path) -> str:
 
 
 def test_alerts_fire_as_described_in_alerts_yaml() -> None:
-    assert "SUCCESS: 15 rules found" in run("check", "rules", ALERTS)
+    assert "SUCCESS: 16 rules found" in run("check", "rules", ALERTS)
     assert "SUCCESS" in run("test", "rules", ROOT / "tests" / "integration" / "metrics" / "alerts.yaml")
 
 

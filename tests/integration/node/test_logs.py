@@ -145,11 +145,12 @@ class PipedNode:
 
 def test_json_log_has_everything_that_a_node_prints() -> None:
     with PipedNode("--log-format=json", "--client-host=127.0.0.1", "--peer-host=::1", "--access-log=on") as node:
-        clients, peers, flags, up = (node.next_event() for _ in range(4))
+        clients, peers, flags, empty, up = (node.next_event() for _ in range(5))
         assert (clients["msg"], clients["for"], peers["for"]) == ("listening", "clients", "peers")
         assert re.fullmatch(r"http://127\.0\.0\.1:\d+", clients["at"])
         assert re.fullmatch(r"http://\[::1\]:\d+", peers["at"])
         assert (flags["from"], flags["CLIENT_PORT"], flags["LOG_FORMAT"]) == ("flags", 0, "json")
+        assert (empty["level"], empty["msg"]) == ("info", "started an empty map")
         assert (up["level"], up["msg"], up["cluster"]) == ("info", "node is up", "gossipcar")
         requests.get(f"{clients['at']}/map?k=\u00fc%0A", timeout=5)
         request = node.next_event()

@@ -79,6 +79,7 @@ def test_stop_returns_in_time_and_logs_before_that(caplog: pytest.LogCaptureFixt
         return answer(message, timeout)
 
     node = Node({PEER: answer_late})
+    caplog.clear()
     started = time.monotonic()
     node.stop_after_write(timeout=1)
     assert time.monotonic() - started < 30

@@ -287,7 +287,11 @@ def _unrequested_entries(history: History, contents: Contents) -> Iterator[str]:
             writers[event.key, event.value].add(event.process)
         if isinstance(event, Write) and event.expires:
             writers[event.key, None].add(event.process)
+    deleted = {event.key for event in history if isinstance(event, CacheWrite) and event.value is None}
     for event in history:
+        # A value that has replaced a blind tombstone leaves a tombstone when it is evicted.
+        if isinstance(event, CacheWrite) and event.key in deleted:
+            writers[event.key, None].add(event.process)
         if isinstance(event, CacheRead) and (event.key, event.value) not in writers:
             yield f"{_show_key(event.key)} was read as {event.value[:40]!r}, which was never written"
     for key, entry in _all_entries(history, contents):

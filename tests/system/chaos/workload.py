@@ -60,7 +60,6 @@ class Response(NamedTuple):
 
     acknowledged: bool
     confirmed: int = 0
-    not_found: bool = False
 
 
 def _send(method: str, query: str, body: bytes | None = None) -> Response:
@@ -74,7 +73,7 @@ def _send(method: str, query: str, body: bytes | None = None) -> Response:
     finally:
         connection.close()
     assert status in (200, 201, 202, 204, 404, 503), f"a write was answered {status}"
-    return Response(status in (200, 201, 202, 204), confirmed, not_found=status == 404)
+    return Response(status in (200, 201, 202, 204), confirmed)
 
 
 def _send_to_cache(command: bytes) -> bytes:
@@ -136,8 +135,7 @@ class Client:
         self._written.append(key)
         since = len(self._history)
         response = self._send(run, method, f"k={key.decode()}{query}", value)
-        if response.not_found:
-            return None
+        # A delete that gets 404 is not acknowledged, but may have left a blind tombstone.
         self._history.append(
             Write(self._served_by(run), key, value, response.acknowledged, response.confirmed, since, "ttl" in query)
         )

@@ -90,7 +90,8 @@ def test_doctor_says_what_a_closed_port_puts_at_stake(network, settings):
     network.drop(1, f"-p tcp --dport {PEER_PORT}")
     assert doctor(network, settings, 0).about(f"peer {second}:46747") == [
         f"wrong peer {second}:46747: nothing answers there: a firewall or network policy blocks the port, or the "
-        "machine or pod is gone. Kubernetes lists this pod as ready, so keep the pod, and allow port 46747 between "
+        "machine or pod is gone. Kubernetes lists this pod as ready: if it has no sidecar, remove the label by which "
+        "the Services select it. Otherwise, keep the pod, and allow port 46747 between "
         "the pods. Until then, the pods miss each other's writes, and a rollout stalls"
     ]
 
