@@ -54,6 +54,16 @@ def test_node_waits_until_dns_has_dropped_a_silent_pod_and_no_longer(fault):
     assert case.reason_after(0) in (None, "this node is joining its peers")
 
 
+def test_first_install_names_a_dns_cache_before_it_blames_the_service():
+    case = Case(has_ready_list=True)
+    case.dns_lists()
+    assert (reason_after(case, 3), case.bootstrap.is_stalled()) == (
+        "peers has no addresses, not even this node's: a DNS cache may need 30 s to list a new Service; otherwise, "
+        "make it a headless Service that selects this pod, with publishNotReadyAddresses (BOOTSTRAP_POLICY=strict)",
+        False,
+    )
+
+
 def test_pod_that_rejects_connections_is_asked_in_turn_with_a_silent_one():
     case = new_node([A, B], ready=[A])
     case.fail(A, PeerDead)
