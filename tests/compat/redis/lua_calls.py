@@ -74,6 +74,11 @@ KEY = one_of(words("1 2 3 4 11 30 0 -1 1.5 true '1'"), joined('a|b|"|\0|é', 3))
 SCALAR = one_of(NUMBER, TEXT, words("true false cjson.null"))
 FLAT = one_of(SCALAR, table_of(SCALAR), table_of(SCALAR, KEY))
 VALUE = one_of(FLAT, table_of(FLAT), table_of(FLAT, KEY), table_of(WRONG))
+_OPTIONS = "b|B|h|H|i|I|l|L|T|i1|I2|i8|f|d|x|c|c3|s|<|>|!|!2|!4| |<|>|?|\0"
+LAYOUT = joined(f"{_OPTIONS}|c0", 4)
+READ_LAYOUT = one_of(*[joined(f"{_OPTIONS}|Bc0", 4)] * 20, "'c0'", "'sc0'")  # c0 converts the value before it
+FIELD = one_of(INTEGER, INTEGER, joined("a|b|1|\0|é", 4))
+PACKED = joined("\0|\0\0\0|\1|\2|a|é|\x7f|€€", 24)
 COMMAND = words("'ECHO' 'echo' 'GET' 'EXISTS' 'HGETALL'")
 
 
@@ -130,6 +135,9 @@ _SIGNATURES: dict[str, tuple[Argument, ...]] = {
     "xpcall": (one_of(ORDER, "redis.call"), one_of("type", "function(problem) return problem end")),
     "cjson.encode": (VALUE,),
     "cjson.decode": (JSON,),
+    "struct.pack": (LAYOUT, FIELD, FIELD, FIELD),
+    "struct.unpack": (READ_LAYOUT, PACKED, words("nil 1 1 0 1.5 '1'")),
+    "struct.size": (LAYOUT,),
     "redis.call redis.pcall redis.acl_check_cmd": (COMMAND, SCALAR),
     "redis.log": (SMALL, TEXT),
     "redis.setresp redis.set_repl redis.debug redis.breakpoint redis.replicate_commands": (SMALL,),
@@ -138,6 +146,7 @@ FUNCTIONS = {name: arguments for names, arguments in _SIGNATURES.items() for nam
 """The kinds of arguments of each function."""
 
 _MANY_CASES = {"cjson.decode": 12, "cjson.encode": 8, "math.random": 3, "math.randomseed": 2, "string.gsub": 3}
+_MANY_CASES |= {"struct.pack": 8, "struct.unpack": 8}
 _NAMES = [name for name in FUNCTIONS for _ in range(_MANY_CASES.get(name, 1))]
 
 
@@ -150,6 +159,8 @@ def _call(rng: random.Random, name: str) -> Call:
         arguments = ["nil"]  # the text of a table has its address, and Redis' pcall() calls whatever is on its stack
     if FUNCTIONS[name][0] is COMMAND and arguments and arguments[0].startswith("'"):
         arguments[0] = COMMAND(rng)  # unknown commands are a listed difference
+    if name == "struct.size" and arguments[:1] == ["'1x'"]:
+        arguments[0] = "'x'"  # unknown options are a listed difference
     first, listed = arguments[0] if arguments else "nil", ", ".join(["first", *arguments[1:]][: len(arguments)])
     forms = [f"{name}({listed})"] * 4 + [f"alias({listed})", f"pcall({name}{', ' if listed else ''}{listed})"]
     if name.startswith("string.") and first.startswith("'"):

@@ -171,6 +171,7 @@ LACKING |= {"cjson.encode_keep_buffer", "cjson.encode_max_depth", "cjson.decode_
 LACKING |= {"cjson.encode_invalid_numbers", "cjson.decode_invalid_numbers"}
 DIFFERENCES = [
     ("return (pcall(function() return cmsgpack end))", None, 1),
+    ("return {(pcall(struct.size, 'y')), (pcall(struct.unpack, '', '', -1))}", [None, None], [1, 1]),
     ("local function nest(n) return n == 0 or select(2, pcall(nest, n - 1)) == true end return nest(90)", None, 1),
     ("return {next(math) ~= nil, rawget(_G, 'bit') ~= nil, getmetatable('') ~= false}", [None] * 3, [1] * 3),
     (
@@ -210,6 +211,27 @@ def test_cjson_behaves_alike(servers: Servers, reference: Servers) -> None:
     texts = [*JSON_TEXTS.split(), "", " [ 1 ,\t2\r\n] ", "[1 2]", '"a\nb"']
     round_trips = [(0, [("EVAL", "return cjson.encode(cjson.decode(ARGV[1]))", 0, text)]) for text in texts]
     assert_same(servers, reference, [*scripts(JSON), *round_trips])
+
+
+def test_struct_rounds_and_limits_numbers_alike(servers: Servers, reference: Servers) -> None:
+    numbers = "0 -0.0 0.1 1/3 1e-7 1e-40 1e-45 7e-46 5e-324 2.3e-308 1e-310 16777217 16777219 2^25-1 3.4028235e38"
+    numbers += " 3.4028236e38 1e100 -1e308 1/0 -1/0 2^53-1"
+    floats = (
+        "local s = struct.pack('>f<d', {0}, {0}) return {{s, string.format('%.17g %.17g', struct.unpack('>f<d', s))}}"
+    )
+    lines = """
+        return {struct.pack('L>l', 2^64 - 2^11, -2^63), struct.pack('i3I5i16', -2, 2^39 + 1, -2), struct.pack('i0', 1)}
+        return string.format('%.17g %.17g', struct.unpack('L>l', string.rep('\\255', 7) .. '\\127\\128' .. 'abcdefg'))
+        return {struct.unpack('i3I5I9', string.rep('\\254', 14) .. '\\0\\0\\0')}
+        return {struct.unpack('!BH', 'abcdef', 2)}
+        return {pcall(struct.unpack, 'B', 'ab', 3)}
+        local nan = struct.unpack('d', struct.pack('d', 0/0)) return nan ~= nan
+        local t, v = struct.unpack('dLc0', struct.pack('dLc0', 1798761600123, 3, 'ann')) return {t, v}
+        return #struct.pack('Lc0', 2^19, string.rep('x', 2^19))
+        return {select(2, pcall(struct.pack, 'i33', 1)), select(2, pcall(struct.size, 'c99999999999'))}
+        return {pcall(struct.size, '!3')}
+    """
+    assert_same(servers, reference, [*scripts("\n".join(map(floats.format, numbers.split()))), *scripts(lines)])
 
 
 def test_generated_library_calls_have_the_same_outcome(servers: Servers, reference: Servers, is_full_run: bool) -> None:
@@ -254,7 +276,7 @@ def test_large_arguments_have_the_same_outcome(servers: Servers, reference: Serv
 def test_each_library_name_of_redis_is_compared_or_lacking(servers: Servers, reference: Servers) -> None:
     list_names = """
         local names = {}
-        for _, library in ipairs({'math', 'string', 'table', 'bit', 'cjson', 'redis'}) do
+        for _, library in ipairs({'math', 'string', 'table', 'bit', 'cjson', 'struct', 'redis'}) do
             for name, value in pairs(_G[library]) do table.insert(names, {library .. '.' .. name, type(value)}) end
         end
         return names

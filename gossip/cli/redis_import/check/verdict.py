@@ -250,7 +250,7 @@ def _check_scripts(facts: Facts, settings: Settings) -> Iterator[_Advice]:
             warning("scripts", "clients run Lua scripts: the image has lupa for them, but this Python hasn't")
         )
     else:
-        yield _Advice(ok("scripts", "Gossipcar runs Lua scripts, but without the libraries cmsgpack and struct"))
+        yield _Advice(ok("scripts", "Gossipcar runs Lua scripts, but without the library cmsgpack"))
 
 
 # Keys and values

@@ -99,6 +99,7 @@ local LIBRARIES = {
   redis = read_only(load_module("redis", host, resp, run)),
   cjson = read_only(checks.export(load_module("cjson", checks))),
   bit = read_only(checks.export(load_module("bit", checks))),
+  struct = read_only(checks.export(load_module("struct", checks))),
   string = read_only(safe_string),
   table = read_only(safe_table),
   math = read_only(copy(math, checks.export(random))),
@@ -106,7 +107,7 @@ local LIBRARIES = {
 
 -- Globals that scripts have in Redis, but not here. Their error has a code that client libraries raise.
 local MISSING = {}
-for name in string.gmatch("cmsgpack struct coroutine collectgarbage gcinfo load loadstring", "%S+") do
+for name in string.gmatch("cmsgpack coroutine collectgarbage gcinfo load loadstring", "%S+") do
   MISSING[name] = "UNSUPPORTED Gossipcar's scripts have no '" .. name .. "'; use a Redis server for this"
 end
 
