@@ -63,9 +63,17 @@ def server_process(command: list[str], port: int) -> Iterator[int]:
 
 
 @contextmanager
-def redis_server() -> Iterator[int]:
+def redis_server(name: str = "redis-server") -> Iterator[int]:
     """Runs a Redis server without persistence, and yields its loopback port."""
     (port,) = free_ports(1)
     options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--appendonly", "no"]
-    with TemporaryDirectory() as folder, server_process([program("redis-server"), *options, "--dir", folder], port):
+    with TemporaryDirectory() as folder, server_process([program(name), *options, "--dir", folder], port):
+        yield port
+
+
+@contextmanager
+def memcached_server() -> Iterator[int]:
+    """Runs a memcached server, and yields its loopback port."""
+    (port,) = free_ports(1)
+    with server_process([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "nobody"], port):
         yield port

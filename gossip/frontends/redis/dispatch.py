@@ -16,7 +16,7 @@ from gossip.frontends.redis.resp.replies import (
     size_of,
 )
 from gossip.frontends.redis.session import Session
-from gossip.keyspace.effect import READ
+from gossip.keyspace.effect import IN_PLACE, READ
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
@@ -42,6 +42,8 @@ class CommandRunner:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
         executor.await_access(effect)  # the estimate may read the keys
+        if command.is_renewal and command.is_renewal(database, args):
+            effect = IN_PLACE  # saves the reservation's round trip, as in each request of Spring Session
         work = command.argument_work(args)
         if command.value_work:
             value_work = command.work_on_values(database, args, work)

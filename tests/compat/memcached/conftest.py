@@ -5,8 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.nodes import RunningNode
-from tests.support.ports import free_ports
-from tests.support.programs import program, server_process
+from tests.support.programs import memcached_server
 
 
 @pytest.fixture(scope="module")
@@ -18,6 +17,5 @@ def node() -> Iterator[RunningNode]:
 
 @pytest.fixture(scope="module")
 def memcached_port() -> Iterator[int]:
-    (port,) = free_ports(1)
-    with server_process([program("memcached"), "-l", "127.0.0.1", "-p", str(port), "-u", "nobody"], port):
+    with memcached_server() as port:
         yield port

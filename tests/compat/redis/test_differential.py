@@ -118,7 +118,8 @@ def test_default_run_sends_every_data_command() -> None:
         for seed in range(sequence_count(full_count, is_full_run=False))
     ]
     steps = [step for sequence in (*sequences, Generator(0).every_form([]), _MEMORY_STEPS) for step in sequence]
-    assert {*KEY_COMMANDS} - {step.args[0].upper().encode() for step in steps if isinstance(step, Command)} == set()
+    sent = {step.args[0].upper().encode() for step in steps if isinstance(step, Command)}
+    assert {*KEY_COMMANDS} - sent == {b"DELEX"}, "which `test_comparisons.py` compares with Redis 8"
 
 
 def _compare(seed: int, steps: Sequence[Step], servers: Servers, reference: Servers) -> None:

@@ -15,6 +15,7 @@ from gossip.frontends.redis.commands import (
     value_work,
 )
 from gossip.frontends.redis.commands.arguments import MAX_FLOAT_BYTES, is_integer
+from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.sorted_set_arguments import By, RangeSyntax
 from gossip.frontends.redis.commands.spec import (
     ALL_ARGS,
@@ -105,6 +106,13 @@ def _expire(run: Handler) -> CommandSpec:
     return _write(run, 2, ANY_NUMBER)._replace(fields=_NO_FIELDS)
 
 
+def _expire_at(unit: bytes) -> CommandSpec:
+    """Returns the row of EXPIREAT or PEXPIREAT."""
+    return _expire(partial(expiry.expire, unit=unit))._replace(
+        is_renewal=lambda database, args: len(args) == 2 and expiry.extends_ttl(database, args[0], args[1], unit)
+    )
+
+
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
     """Returns the row of a command such as SETEX, which does not depend on existing values."""
     return _write(run, min_args, max_args, sizes, names)._replace(effect=having(OVERWRITE))
@@ -182,7 +190,11 @@ def _combine_and_store(operation: sets.Operation, work: Callable[..., Work]) -> 
 
 
 def _effect_of_set(args: Args) -> Effect:
-    return OVERWRITE if _OPTIONS_THAT_READ.isdisjoint(map(bytes.upper, args[2:])) else CONDITIONAL
+    """A comparison is atomic with any wait setting, like the script that libraries use on older servers."""
+    options = {*map(bytes.upper, args[2:])}
+    if not options.isdisjoint(strings.COMPARISONS):
+        return ATOMIC
+    return OVERWRITE if options.isdisjoint(_OPTIONS_THAT_READ) else CONDITIONAL
 
 
 def _effect_of_expire(args: Args) -> Effect:
@@ -195,6 +207,11 @@ def _effect_of_getex(args: Args) -> Effect:
     if len(args) == 1:
         return READ
     return IN_PLACE if args[1].upper() in (b"EX", b"PX") else CHECKED
+
+
+def _is_renewing_getex(database: Database, args: Args) -> bool:
+    unit = args[1].upper() if len(args) == 3 else b""
+    return unit in (b"EXAT", b"PXAT") and expiry.extends_ttl(database, args[0], args[2], unit)
 
 
 # Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
@@ -272,8 +289,8 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
     b"EXPIRE": _expire(expiry.expire)._replace(effect=_effect_of_expire),
     b"PEXPIRE": _expire(partial(expiry.expire, unit=b"PX"))._replace(effect=_effect_of_expire),
-    b"EXPIREAT": _expire(partial(expiry.expire, unit=b"EXAT")),
-    b"PEXPIREAT": _expire(partial(expiry.expire, unit=b"PXAT")),
+    b"EXPIREAT": _expire_at(b"EXAT"),
+    b"PEXPIREAT": _expire_at(b"PXAT"),
     b"PERSIST": _write(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
@@ -281,8 +298,11 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"MGET": _whole_values(_read(many_keys.mget, 1, ANY_NUMBER, ALL_ARGS)),
     b"STRLEN": _read(strings.strlen, 1, 1),
     b"GETRANGE": _read(strings.getrange, 3, 3)._replace(memory=estimates.bytes_in_range),
-    b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER)._replace(effect=_effect_of_getex)),
+    b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER))._replace(
+        effect=_effect_of_getex, is_renewal=_is_renewing_getex
+    ),
     b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
+    b"DELEX": _write(strings.delex, 1, ANY_NUMBER)._replace(effect=lambda args: ATOMIC if args[1:] else CHECKED),
     b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
     b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
     b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from gossip.frontends.redis.commands.database import Database
+from gossip.frontends.redis.commands.strings import SET_CONDITIONS
 from gossip.frontends.redis.resp.parser import OversizedCommand
 from gossip.keyspace.effect import READ_WRITE
 from gossip.keyspace.executor import Executor
@@ -43,7 +44,7 @@ def _disposable_names(database: Database, command: bytes, args: Sequence[bytes |
 def _overwritten(command: bytes, args: Sequence[bytes | None]) -> list[bytes]:
     """Returns the keys that a command writes whatever they hold; none for any other command."""
     if command == b"SET":
-        overwrites = not any(option and option.upper() in (b"NX", b"XX") for option in args[2:])
+        overwrites = not any(option and option.upper() in SET_CONDITIONS for option in args[2:])
     else:
         overwrites = command in (b"SETEX", b"PSETEX", b"GETSET", b"MSET")
     names = args[::2] if command == b"MSET" else args[:1]

@@ -82,6 +82,8 @@ class CommandSpec(NamedTuple):
     """Bounds the values that the command may write, so that EXEC can check the store's capacity first."""
     effect: Callable[[Args], Effect] = having(NONE)
     """Tells from the arguments what the command does with its keys."""
+    is_renewal: Callable[[Database, Args], bool] | None = None
+    """Tells whether a command with a Unix time only extends a TTL, which makes its effect IN_PLACE. Reads keys."""
     writes: bool = False
     """Whether the command may change a key."""
     argument_work: Callable[[Args], Work] = per_argument(WRITE_WORK)

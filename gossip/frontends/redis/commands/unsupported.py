@@ -39,7 +39,7 @@ _NEWER_KINDS = {
         "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST HSETEX HGETEX"
     ),
     "HGETDEL; use HMGET and HDEL in a transaction": "HGETDEL",
-    "conditions on a value; compare it in a script": "DELEX DELIFEQ DIGEST",
+    "DELIFEQ and digests; use IFEQ with SET or DELEX": "DELIFEQ DIGEST",
     "MSETEX; use SET with EX in a transaction": "MSETEX",
 }
 

@@ -211,7 +211,7 @@ def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, leve
 
 
 def test_command_that_redis_7_lacks_too_may_have_a_fallback():
-    facts = server(calls={"delex": 3})
+    facts = server(calls={"msetex": 3})
     assert outcome(facts) == (4, "unknown whether it fits, because of: commands")
     assert about("commands", facts)[0].endswith("a library may fall back on older commands, so try it on a node")
 

@@ -1,0 +1,26 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <parent>
+    <groupId>gossipcar</groupId>
+    <artifactId>tests</artifactId>
+    <version>0</version>
+  </parent>
+  <artifactId>clients</artifactId>
+  <dependencies>
+    <dependency>
+      <groupId>com.googlecode.xmemcached</groupId>
+      <artifactId>xmemcached</artifactId>
+      <version>2.4.9</version>
+    </dependency>
+    <dependency>
+      <groupId>dev.openfeature</groupId>
+      <artifactId>sdk</artifactId>
+      <version>1.22.0</version>
+    </dependency>
+    <dependency>
+      <groupId>dev.openfeature.contrib.providers</groupId>
+      <artifactId>ofrep</artifactId>
+      <version>0.0.2</version>
+    </dependency>
+  </dependencies>
+</project>
