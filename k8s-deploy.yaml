@@ -84,8 +84,7 @@ spec:
             - {name: REDIS_PORT, value: "6379"}
             # - {name: CACHE_PREFIXES, value: "db1:,cache/"} # if a cache shares the map; keep the quotes
           ports: [{name: peers, containerPort: 46747}] # also for probes and metrics
-          # Update kubelets that mishandle any sidecar with a startup probe. 1.35.0 to 1.35.3 may never restart a crashed
-          # application. Before 1.33.6 and 1.34.2, one with `restartPolicy: Never` may never start; use OnFailure there.
+          # Some kubelets mishandle any sidecar with a startup probe: see docs/install/platforms.md#platforms.
           startupProbe: # the application starts when the node has the map
             httpGet: {path: /readyz, port: peers}
             periodSeconds: 1

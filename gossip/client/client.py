@@ -132,8 +132,9 @@ class Client(Closing):
         per request. Nodes that set CLIENT_TOKEN_FILE require a bearer `token`. `on_warning(text)` gets each warning,
         such as the node's about a request; without it, the logger `gossip.client` gets each text once.
 
-        With `retry_for`, a request waits up to that long for a node that restarts. It repeats no write that the node
-        may have made.
+        With `retry_for`, a request waits up to that long for a node that restarts. With or without it, a write
+        without a condition can be sent twice if its connection breaks. `add` and conditional writes are made at most
+        once.
         """
         refuse_coroutine_function(on_warning)
         self._connections = Connections(

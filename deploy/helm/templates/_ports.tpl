@@ -14,3 +14,15 @@
 {{- $withTls := or .Values.gossipcar.tlsSecretName $env.PEER_TLS_CERT -}}
 {{ include "gossipcar.portNumber" $env.HEALTH_PORT | default (empty $withTls | ternary "" "46748") }}
 {{- end }}
+
+{{- /*
+The item of the pod's `securityContext.sysctls` that keeps outgoing connections from taking the node's ports before it
+opens them. Empty without a health port. It is not part of `gossipcar.sysctls`, because charts may have the item
+already, and Kubernetes refuses a second one.
+*/}}
+{{- define "gossipcar.reservedPorts" -}}
+{{- with include "gossipcar.healthPort" . -}}
+- name: net.ipv4.ip_local_reserved_ports
+  value: "{{ include "gossipcar.peerPort" $ }},{{ . }}"
+{{- end }}
+{{- end }}

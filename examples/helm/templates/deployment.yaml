@@ -25,6 +25,7 @@ spec:
       securityContext:
         sysctls:
           {{- include "gossipcar.sysctls" . | nindent 10 }}
+          {{- include "gossipcar.reservedPorts" . | nindent 10 }}
       topologySpreadConstraints:
         {{- include "gossipcar.topologySpreadConstraints" . | nindent 8 }}
       volumes:

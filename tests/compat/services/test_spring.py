@@ -1,5 +1,6 @@
 """Spring's limiter, locks and listeners act across three pods as they do on one Redis server."""
 
+import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +11,8 @@ import pytest
 from tests.compat.services.backend import Backend
 from tests.compat.services.builds import build_java
 from tests.compat.services.shops import Browser, Command, Services, get, spring
-from tests.support.nodes import wait_until
+from tests.support.commands import doctor
+from tests.support.nodes import RunningNode, wait_until
 
 pytestmark = [pytest.mark.cpu, pytest.mark.release]
 
@@ -59,3 +61,13 @@ def test_message_reaches_the_listener_of_each_pod(urls: list[str], backend: Back
         get(f"{url}/publish/{number}")
     wait_until(lambda: [sorted(get(f"{url}/news").split(",")) for url in urls] == [["0", "1", "2"]] * 3)
     assert backend.refused_commands() == set()
+
+
+def test_doctor_names_the_refusal_that_stops_the_indexed_session_repository(tmp_path) -> None:
+    java = build_java(tmp_path, "shop", "--activate-profiles=boot-4")
+    command = spring(java, "shop.Shop", "--spring.session.data.redis.repository-type=indexed")
+    with RunningNode("--redis-port=0") as node:
+        start = subprocess.run(command(node.redis_port, 0), capture_output=True, text=True, timeout=300)
+        (line,) = doctor(f"--client-port={node.client_port}").about("commands")
+    assert (start.returncode, "Gossipcar has no CONFIG SET" in start.stdout) == (1, True)
+    assert line.startswith("warning commands: the node here has refused commands")

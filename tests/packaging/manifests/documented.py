@@ -17,37 +17,38 @@ FLAGS_PAGE = text_of("use/flags")
 _TLS = text_of("operate/security#tls-between-pods")
 
 
-def _blocks(language: str, page: str) -> list[str]:
+def blocks(language: str, page: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
 
 
 def commands(page: str, word: str) -> list[str]:
     """Returns the lines of the only shell block that has this word."""
-    (block,) = [block for block in _blocks("sh", page) if word in block]
+    (block,) = [block for block in blocks("sh", page) if word in block]
     return block.splitlines()
 
 
-BLOCK, BLOCK_OBJECTS = _blocks("yaml", text_of("install/kubernetes#install"))
+BLOCK, BLOCK_OBJECTS = blocks("yaml", text_of("install/kubernetes#install"))
 BLOCK_SETUP, BLOCK_PROOF = (commands(INSTALL_PAGE, word) for word in ("docker push", "port-forward"))
-KUSTOMIZATION, DEPLOYMENT = _blocks("yaml", KUSTOMIZE_PAGE)
+KUSTOMIZATION, DEPLOYMENT = blocks("yaml", KUSTOMIZE_PAGE)
 HELM_SETUP, HELM_PROOF = (commands(HELM_PAGE, word) for word in ("helm install", "doctor"))
 HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
-HELM_MONITORING, HELM_LABELS = _blocks("yaml", HELM_PAGE)
-HELM_SEED, BLOCK_SEED = _blocks("yaml", FLAGS_PAGE)
+HELM_MONITORING, HELM_LABELS = blocks("yaml", HELM_PAGE)
+HELM_SEED, BLOCK_SEED = blocks("yaml", FLAGS_PAGE)
 HELM_HOOK = '{{ include "gossipcar.seedHook" . }}\n'
 HOOK_VALUES = HELM_SEED.replace("managedPrefixes", "seedPrune")
 """The template and the values of a chart that has the seed hook."""
-(HELM_FLAGS,) = _blocks("json", FLAGS_PAGE)
-BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = _blocks("yaml", text_of("use/sessions-and-cache"))
-POLICIES = _blocks("yaml", text_of("install/platforms#network-policies"))
-(HOST_NETWORK,) = _blocks("yaml", text_of("install/platforms#platforms"))
-TLS_BLOCK, TLS_VALUES = _blocks("yaml", _TLS)
+(HELM_FLAGS,) = blocks("json", FLAGS_PAGE)
+BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = blocks("yaml", text_of("use/sessions-and-cache"))
+POLICIES = blocks("yaml", text_of("install/platforms#network-policies"))
+(HOST_NETWORK,) = blocks("yaml", text_of("install/platforms#platforms"))
+TLS_BLOCK, HELM_TLS = blocks("yaml", _TLS)
+TLS_VALUES = f"gossipcar:\n{HELM_TLS}"
 _CERTIFICATES, _SECRET = (
-    "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in _blocks("console", _TLS)
+    "\n".join(re.findall(r"^\$ (?!python3 )(.*)", text, re.MULTILINE)) for text in blocks("console", _TLS)
 )
 TLS_SETUP = f"{_CERTIFICATES}\n{_SECRET}"
-(POD_MONITOR,) = _blocks("yaml", text_of("operate/monitoring"))
-(AUTOSCALER,) = _blocks("yaml", text_of("operate/keep-the-map"))
+(POD_MONITOR,) = blocks("yaml", text_of("operate/monitoring"))
+(AUTOSCALER,) = blocks("yaml", text_of("operate/keep-the-map"))
 EXAMPLE = commands(README.read_text(), "k8s-deploy.yaml")
 GREETER = commands(EXAMPLES.read_text(), "greeter.yaml")
 

@@ -55,6 +55,9 @@ def test_sidecar_and_service_equal_those_of_kustomize(chart, tmp_path, values, c
     (spreading,) = load().pod["topologySpreadConstraints"]
     selector = {"labelSelector": {"matchLabels": {"gossipcar": "shop-peers"}}}
     assert release.pod.pop("topologySpreadConstraints") == [spreading | selector]
+    if values:
+        reserved = {"name": "net.ipv4.ip_local_reserved_ports", "value": "46747,46748"}
+        kustomized.pod["securityContext"]["sysctls"].append(reserved)  # as the manual says
     for name in ("securityContext", "initContainers", "volumes"):
         assert release.pod.pop(name) == kustomized.pod[name]
     assert release.pod.keys() == {"terminationGracePeriodSeconds", "containers"}

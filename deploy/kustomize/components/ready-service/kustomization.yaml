@@ -1,5 +1,6 @@
 # A second Service that lists only the ready pods. New nodes wait for these (READY_DNS_NAME), so a closed peer port stalls
-# a rollout instead of losing the map. If you rename the Service `gossipcar-peers`, rename this one, too.
+# a rollout instead of losing the map. If you rename the Service `gossipcar-peers`, rename this one, too. List this
+# component before `own-map`, which gives both Services their selector.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
