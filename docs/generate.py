@@ -34,6 +34,7 @@ _SETTING = re.compile(rf"(?<![`\w])({'|'.join(setting.name for setting in SETTIN
 
 _OPTIONS = {b"SET": "NX XX GET KEEPTTL", b"GETEX": "PERSIST EXAT PXAT", b"EXPIRE": "NX XX GT LT"}
 _OPTIONS[b"PEXPIRE"] = _OPTIONS[b"EXPIRE"]
+_COMPARISONS = "with `IFEQ` or `IFNE`, always"
 """The options that may make a Redis command atomic."""
 
 
@@ -107,6 +108,8 @@ def _when_atomic(name: bytes) -> str:
     spec = COMMANDS[name]
     args = [b"key"] if name == b"GETEX" else [b"key", b"1"]
     effect = spec.effect(args)
+    if name == b"DELEX":
+        return f"if writes wait; {_COMPARISONS}"
     if effect is ATOMIC or spec.label in RUNS_SCRIPT:
         return "always"
     if effect >= INCREMENT:
@@ -114,7 +117,8 @@ def _when_atomic(name: bytes) -> str:
     if name == b"MSET":  # the executor decides this, by the number of keys
         return f"with 2 to {MAX_SHORT_WRITES} keys, if writes wait"
     options = [word for word in _OPTIONS.get(name, "").split() if spec.effect([*args, word.encode()]) >= INCREMENT]
-    return f"with {_as_code(options)}, if writes wait" if options else "no"
+    when = f"with {_as_code(options)}, if writes wait" if options else "no"
+    return f"{when}; {_COMPARISONS}" if name == b"SET" else when
 
 
 def refused_commands() -> Table:

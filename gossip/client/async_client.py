@@ -195,8 +195,9 @@ class AsyncClient(ComputingOperations):
         `timeout` is per request. `token` is the bearer token, if the node requires one. `on_warning(text)` gets each
         warning, such as the node's about a request; without it, the logger `gossip.client` gets each once.
 
-        With `retry_for`, a request waits up to that long for a node that restarts. It repeats no write that the node
-        may have made.
+        With `retry_for`, a request waits up to that long for a node that restarts. With or without it, a write
+        without a condition can be sent twice if its connection breaks. `add` and conditional writes are made at most
+        once.
         """
         super().__init__(
             Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning, retry_for)

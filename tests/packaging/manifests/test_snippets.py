@@ -1,4 +1,4 @@
-"""Pasted into the install that its page assumes, no YAML snippet of the manual doubles a key or loses a setting."""
+"""No YAML snippet of the manual doubles a key or loses a setting when it is pasted into its page's install."""
 
 import pytest
 import yaml
@@ -84,7 +84,7 @@ SNIPPETS = {
 
 
 def settings(value, path=()):
-    """Returns each value in an object with its path, in which items with a name stand under that name."""
+    """Returns each leaf value with its path. List items are keyed by `name`."""
     if isinstance(value, dict):
         return {setting for key, item in value.items() for setting in settings(item, (*path, key))}
     if isinstance(value, list):

@@ -190,7 +190,7 @@ def _combine_and_store(operation: sets.Operation, work: Callable[..., Work]) -> 
 
 
 def _effect_of_set(args: Args) -> Effect:
-    """A comparison is atomic with any wait setting, like the script that libraries use on older servers."""
+    """Returns SET's effect. A comparison is always atomic, like the script that libraries use on older servers."""
     options = {*map(bytes.upper, args[2:])}
     if not options.isdisjoint(strings.COMPARISONS):
         return ATOMIC
