@@ -3,6 +3,7 @@
 import json
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -130,7 +131,9 @@ def test_cache_that_fills_the_map_logs_nobody_out(shops: Services, deployment: D
 
 def test_requests_wait_for_a_killed_sidecar(shops: Services, deployment: Deployment, kind: str) -> None:
     with Users(shops) as users:
-        with deployment.killed(0):
+        with ExitStack() as outage:
+            with shops.unready(0):  # Lettuce fails a command whose connection is reset
+                outage.enter_context(deployment.killed(0))
             time.sleep(OUTAGE_SECONDS)
         users.await_rounds()
     assert users.wrong_answers == []
