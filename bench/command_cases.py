@@ -86,7 +86,11 @@ ONLY_PLAIN = [
     *("CLIENT SETNAME a", "INFO", "CONFIG GET maxmemory", "COMMAND COUNT"),
 ]
 
-WITHOUT_CASE = {"QUIT": "closes the connection", "AUTH": "needs a token, which the measured nodes don't have"}
+WITHOUT_CASE = {
+    "QUIT": "closes the connection",
+    "AUTH": "needs a token, which the measured nodes don't have",
+    "DELEX": "0.14 refuses it, so there is nothing to compare",
+}
 
 
 def _in_transaction(commands: Commands) -> Commands:

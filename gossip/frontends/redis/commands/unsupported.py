@@ -39,7 +39,8 @@ _NEWER_KINDS = {
         "HEXPIRE HPEXPIRE HEXPIREAT HPEXPIREAT HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST HSETEX HGETEX"
     ),
     "HGETDEL; use HMGET and HDEL in a transaction": "HGETDEL",
-    "DELIFEQ and digests; use IFEQ with SET or DELEX": "DELIFEQ DIGEST",
+    "DELIFEQ; use DELEX with IFEQ": "DELIFEQ",
+    "digests; compare the value with IFEQ": "DIGEST",
     "MSETEX; use SET with EX in a transaction": "MSETEX",
 }
 

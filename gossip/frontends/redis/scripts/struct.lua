@@ -66,7 +66,8 @@ local function decode_float(bytes, float)
   if exponent == 2 * float.bias + 1 then
     number = fraction == 0 and math.huge or 0 / 0
   else
-    number = ldexp(exponent == 0 and fraction or one + fraction, math.max(exponent, 1) - float.bias - float.fraction_bits)
+    local significand = exponent == 0 and fraction or one + fraction
+    number = ldexp(significand, math.max(exponent, 1) - float.bias - float.fraction_bits)
   end
   return top >= 2 ^ 15 and -number or number
 end

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,12 +36,10 @@ func goRedis(addresses []string) check {
 			}, name+"-count"),
 			a.Publish(ctx, "news", "hello").Err(),
 		}
-		deadline, cancel := context.WithTimeout(ctx, 15*time.Second)
-		defer cancel()
 		select {
 		case message := <-messages:
 			return append(seen, message.Payload)
-		case <-deadline.Done():
+		case <-time.After(15 * time.Second):
 			return append(seen, "no message")
 		}
 	}

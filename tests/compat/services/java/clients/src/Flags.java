@@ -2,6 +2,7 @@ import dev.openfeature.contrib.providers.ofrep.OfrepProvider;
 import dev.openfeature.contrib.providers.ofrep.OfrepProviderOptions;
 import dev.openfeature.sdk.Client;
 import dev.openfeature.sdk.FlagEvaluationDetails;
+import dev.openfeature.sdk.ImmutableStructure;
 import dev.openfeature.sdk.OpenFeatureAPI;
 import dev.openfeature.sdk.Value;
 import java.time.Duration;
@@ -14,7 +15,10 @@ public class Flags {
         // Manual: use/flags#feature-flags OfrepProvider
         for (Scanner input = new Scanner(System.in); input.hasNext(); ) {
             FlagEvaluationDetails<?> details = evaluate(flags, input.next(), input.next());
-            Object value = details.getValue() instanceof Value object ? object.asStructure().asObjectMap() : details.getValue();
+            Object value = details.getValue();
+            if (value instanceof Value object) {
+                value = object.asStructure().asObjectMap();
+            }
             System.out.println(value + " " + (details.getErrorCode() == null ? "OK" : details.getErrorCode()));
         }
     }
@@ -25,7 +29,7 @@ public class Flags {
             case "integer" -> flags.getIntegerDetails(name, -1);
             case "float" -> flags.getDoubleDetails(name, -1.5);
             case "string" -> flags.getStringDetails(name, "default");
-            case "object" -> flags.getObjectDetails(name, new Value(new dev.openfeature.sdk.ImmutableStructure()));
+            case "object" -> flags.getObjectDetails(name, new Value(new ImmutableStructure()));
             default -> throw new IllegalArgumentException(type);
         };
     }

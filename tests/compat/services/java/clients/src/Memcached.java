@@ -18,7 +18,8 @@ public class Memcached {
         }
     }
 
-    private static List<?> values(MemcachedClient a, MemcachedClient b, MemcachedClient c, String key) throws Exception {
+    private static List<?> values(MemcachedClient a, MemcachedClient b, MemcachedClient c, String key)
+            throws Exception {
         a.set(key, 3600, List.of("ann", 1)); // serialized, and marked by flags
         long version = b.gets(key).getCas();
         return Arrays.asList(

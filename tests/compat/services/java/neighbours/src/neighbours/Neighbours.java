@@ -94,7 +94,8 @@ public class Neighbours {
 
         News(RedisMessageListenerContainer container, StringRedisTemplate redis) {
             this.redis = redis;
-            container.addMessageListener((message, pattern) -> received.add(message.toString()), ChannelTopic.of("news"));
+            container.addMessageListener(
+                    (message, pattern) -> received.add(message.toString()), ChannelTopic.of("news"));
         }
 
         @GetMapping("/publish/{text}")
