@@ -131,6 +131,7 @@ MORE_DIALOGUES = [
     ["INCR n", "MULTI", "INCR n", "GET a", "EXEC"],
     ["SET a 1", "MULTI", "SET a 2", "SET b 2", "DEL a", "EXEC"],
     ["SET a 1", "MULTI", "SET a 2", "FLUSHDB", "SET b 2", "EXEC"],
+    ["SET a 1", "SET a 2 IFEQ 0", "SET a 2 IFEQ 1", "DELEX a IFNE 2", "DELEX a IFEQ 2", "SET a 3 IFNE 2", "DELEX a"],
     ["TIME", "COMMAND COUNT"],
 ]
 

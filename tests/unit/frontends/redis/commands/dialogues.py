@@ -36,6 +36,12 @@ DIALOGUES = [
     {"SET a 1": "+OK", "SELECT 1": "+OK", "GET a": None, "FLUSHDB": "+OK", "SELECT 0": "+OK", "EXISTS a": 1},
     {"SET a 1": "+OK", "EXPIRE a 100 GT": 0, "TTL a": -1, "EXPIRE a 100 LT": 1, "ttl a": 100},
     {"SET a 1": "+OK", "PEXPIREAT a 2000000000500": 1, "PEXPIRETIME a": 2_000_000_000_500},
+    {
+        "SETEX a 100 1": "+OK",
+        "EXPIREAT a 2000000000": 1,
+        "GETEX a EXAT 2000000009": b"1",
+        "EXPIRETIME a": 2_000_000_009,
+    },
     {"SET a Hello": "+OK", "SETRANGE a 1 ipp": 5, "GETDEL a": b"Hippo", "getdel a": None},
     {"INCRBYFLOAT n 1.5": b"1.5", "INCRBYFLOAT n -0.25": b"1.25", "GET n": b"1.25"},
     # Keys
