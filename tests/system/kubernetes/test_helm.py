@@ -35,6 +35,7 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     edit(values, PUBLISHED, TAGS["0.12.0"])
     edit(values, "managedPrefixes", "seedPrune")
     (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
+    edit(chart / "templates" / "deployment.yaml", '{{- include "gossipcar.reservedPorts" . | nindent 10 }}', "")
     write_release("0.12.0", tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)
