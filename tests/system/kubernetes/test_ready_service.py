@@ -29,6 +29,13 @@ def wait_for_ready_list(application, install):
     wait_until(lambda: application.in_pod(install.pod_names()[0], lookup).strip() == "3", 90, "three listed pods")
 
 
+def wait_until_silent_peers_are_noticed(application, pods):
+    """Waits until each pod has made a whole write. Until then, a lock waits a second for a newly silent peer, and fails
+    if the other peer turns silent meanwhile ("Atomic commands" in Guarantees)."""
+    before = {pod: application.writes(pod) for pod in pods}
+    wait_until(lambda: all(application.writes(pod) >= before[pod] + 2 for pod in pods), 60, "two writes in each pod")
+
+
 @pytest.mark.parametrize("kind", ["block", "chart"])
 def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_session(kind, cluster_script, tmp_path):
     with Application("policy") as application:
@@ -43,6 +50,7 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
         with ExitStack() as policy:
             for machine in MACHINES:
                 policy.enter_context(partition(cluster_script, machine))
+                wait_until_silent_peers_are_noticed(application, old)
             application.run("rollout", "restart", f"deployment/{install.name}")
             wait_until(lambda: sum("running" in sidecar_of(pod)["state"] for pod in install.running_pods()) == 4, 90)
             (new,) = {*install.pod_names()} - {*old}
