@@ -181,6 +181,9 @@ class UnreadingClient:
     def __init__(self, stack: ExitStack, port: int, raw: bytes) -> None:
         self.socket = stack.enter_context(socket.socket())
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2048)
+        # With loopback's large segments, Linux would buffer 4 MiB for each client. The node would have less to hold,
+        # and its CPU time would be mostly the kernel's page faults, whose cost depends on the machine.
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1460)
         self.socket.settimeout(TIMEOUT_SECONDS)
         self.socket.connect(("127.0.0.1", port))
         self.socket.setblocking(False)
