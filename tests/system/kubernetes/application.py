@@ -204,7 +204,7 @@ class Application:
         self._checked = len(self._notes())
 
     def expect_empty_map(self) -> None:
-        """Expect none of the writes until now, because all pods have stopped."""
+        """Expect none of the writes and locks until now, because all pods have stopped, or have evicted them."""
         self._begin = len(self._notes())
 
     def _notes(self) -> list[Note]:
@@ -247,9 +247,11 @@ class Application:
         assert not failed, f"{len(failed)} of {len(new)} requests failed, such as {failed[:5]}"
 
     def assert_each_lock_has_one_winner(self) -> None:
-        wins = Counter(note.key for note in self._notes() if (note.method, note.status) == ("LOCK", "201"))
+        notes = self._notes()[self._begin :]
+        wins = Counter(note.key for note in notes if (note.method, note.status) == ("LOCK", "201"))
         assert wins, "no pod has won a lock"
-        assert [lock for lock, winners in wins.items() if winners > 1] == []
+        shared = [lock for lock, winners in wins.items() if winners > 1]
+        assert not shared, f"{len(shared)} of {len(wins)} locks had several winners, such as {shared[:5]}"
 
     def assert_pods_have_confirmed_all_writes(self) -> None:
         """Check the writes of the running pods since these started. The first ones may have waited for other pods."""
