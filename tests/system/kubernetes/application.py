@@ -227,9 +227,9 @@ class Application:
         In some pods, requests may have failed or waited. In pods that find their peers late, writes may have waited.
         But even there, no key was missing.
         """
+        wait_until(lambda: self._notes()[self._checked :], 30, "a request since the last check")
         notes = self._notes()
         new, self._checked = notes[self._checked :], len(notes)
-        assert new, "no pod did anything"
         late = self._pods_that_find_peers_late()
         new = [note for note in new if not (note.status in ("201", "202") and note.pod.startswith(late))]
         failed = [note for note in new if note.failed and (note.status == "404" or note.pod not in except_in)]
