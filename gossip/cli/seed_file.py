@@ -43,7 +43,7 @@ def settings_of(stats: Mapping[str, str], prefix: str) -> "Settings":
 
     from gossip.config.settings import load_settings
 
-    defaults = load_settings({}, {})  # for an older node that doesn't report its limits
+    defaults = load_settings({}, {})
     store_size = re.search("MAX_STORE_BYTES:([^,]+)", stats.get("sharedSettings", ""))
     return replace(
         defaults,

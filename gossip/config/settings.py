@@ -223,8 +223,8 @@ _OPTIONAL_PORT = _PORT._replace(parse=lambda text: _PORT.parse(text) if text els
 _FILE = _text_type("file", "the path of a readable file")
 # A name has at most 255 bytes, because the wire format encodes its length in one byte.
 _NAME = _text_type("name", "up to 255 printable bytes", max_bytes=255)
-# Quotes around the configured cluster name are not stripped, unlike those of other settings: release 0.3.0 treats them
-# as part of the name, and peers compare names byte for byte.
+# Quotes around a cluster's name are part of it, unlike those around other settings. Peers compare names byte for byte,
+# so stripping the quotes would rename a running cluster, and lose its map.
 _VERBATIM_NAME = _NAME._replace(is_verbatim=True)
 _LISTEN_HOSTS = ValueType(
     "addresses", "IP addresses or localhost without port, separated by commas; :: means all", _parse_listen_hosts

@@ -23,8 +23,7 @@ Attributes = bytes
 """The encoded attributes of a value. A front end passes them on, and never looks into them."""
 
 COLLECTION_FLAGS = 1 << 30
-"""The client flags of an evictable collection. With flags of 0, PERSIST at a node of release 0.5 would replace all
-attributes, including the content type."""
+"""The client flags of an evictable collection. Any flags make a value evictable, but running maps have these."""
 
 
 class Item(NamedTuple):

@@ -35,7 +35,7 @@ MAX_QUERIES = 1000
 
 MAX_NOTICE_BYTES = 256 * 1024
 """Size limit for a notice. A notice covers the queries of all nodes, so the limit is four times what one node may
-query. Release 0.5.0 truncates notices at 64 KiB at most."""
+query."""
 
 ANNOUNCE_INTERVAL_MICROS = 3 * MICROS
 """Interval at which a node resends its notice, so that the notice doesn't expire at its peers."""
@@ -76,8 +76,8 @@ class SubscriberCounts:
         self._clock = store.clock
         self._count_local = count_local
         self.max_query_bytes = bridge.batches.max_bytes - 1
-        """Limit on the items of this node's queries together. Release 0.5.0 truncates a notice at the size of a batch,
-        and a notice of exactly that size looks truncated, so the limit is one byte less."""
+        """Limit on the items of this node's queries together. 0.15 takes a notice of exactly a batch's size for a
+        truncated one."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
         """Size at which this node truncates its notice."""
         self._queries: dict[bytes, _Query] = {}
@@ -228,9 +228,9 @@ class SubscriberCounts:
             counts[name] = count
             if is_queried:
                 queries.add(name)
-        # Truncation exactly between two items can't be seen in the data. So a notice that exactly fills a size limit
+        # Truncation exactly between two items can't be seen in the data. So a notice that exactly fills the size limit
         # also counts as truncated.
-        is_truncated = at < len(encoded) or at in (self._bridge.batches.max_bytes, self.max_bytes)
+        is_truncated = at < len(encoded) or at == self.max_bytes
         return _PeerNotice(
             queries=frozenset(queries), counts=counts, is_truncated=is_truncated, arrived_at=self._clock.monotonic()
         )

@@ -123,7 +123,7 @@ class ManagedKeys:
     def verify(self, was_unmanaged: Callable[[], bool]) -> None:
         """Finds the keys that were changed while no pod followed the file. Only the first call does so. Blocks.
 
-        After a rollback to a release without managed keys, the receipt outlasts an import of the old file. The node
+        After a rollback to pods without MANAGED_PREFIXES, the receipt outlasts an import of the old file. The node
         only warns, because that looks like a `put` after which the only pod with managed keys has restarted.
         """
         if self._unverified is None:

@@ -133,7 +133,7 @@ def _as_entry(key: str, value: object, file: _Object, example: str) -> dict[str,
 def _to_json(value: object) -> str:
     """Returns the JSON of a flat value, with its decimals as written. Raises ValueError for one that is not finite.
 
-    The spacing is that of `json.dumps`, so that neither a reformatted file nor a node of 0.10 has other seeds.
+    The spacing is that of `json.dumps`, so that a reformatted file has the same seeds, on all peers.
     """
     if isinstance(value, list):
         return "[" + ", ".join(map(_to_json, value)) + "]"

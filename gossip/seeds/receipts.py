@@ -20,7 +20,7 @@ Invariants:
 
 - A rollback to an ancestor cuts the list there, so a release that is tried again is no ancestor, and wins at once.
 - `written_at` never goes back, so a rollback to an older file makes no other file newer.
-- Release 0.14 ignores `ancestors`, and writes receipts without any.
+- A running map may have a receipt of 0.14, which lacks `ancestors`.
 """
 
 import json

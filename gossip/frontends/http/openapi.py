@@ -383,7 +383,7 @@ def _schemas() -> Spec:
     peer = {
         "origin": ORIGIN,
         "name": _described(STRING, "name of the pod"),
-        "version": _described(STRING, "its release; `<0.5` if it sends none, and empty until it has begun a sync"),
+        "version": _described(STRING, "its release; empty until it has begun a sync"),
         "older": _described(boolean, "whether it runs an older minor release than this node"),
         "address": _described(_or_null(STRING), "its peer port; null if it only sends requests"),
         "syncState": _described(STRING, _SYNC_STATES),

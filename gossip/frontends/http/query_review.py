@@ -1,8 +1,8 @@
 """Compares a request's query with the parameters of its route: corrects other spellings, and finds what is ignored.
 
 Another spelling of a parameter counts: another letter case, `-` or camel case in place of `_`, or a switch without a
-value. It stays ignored beside the documented spelling, or with an invalid value, because earlier releases accepted such
-requests. The original API's `k` has no other spelling.
+value. It stays ignored beside the documented spelling, or with an invalid value, because it may then be meant for
+something else, such as a proxy. The original API's `k` has no other spelling.
 
 A review depends neither on the values of `k` nor on those of unknown parameters, so the request cache keeps it for all
 requests of a shape.

@@ -5,7 +5,7 @@ revision has the position right after the entry that it revises: the same timest
 have 64 random bits, so no write lies in between. An attribute holds the *revision number*, which says how many
 positions back the original write is.
 
-Invariants, which hold on nodes of all releases:
+Invariants:
 
 - Beats the revised entry: a revision wins against the entry that it revises, and so does the revision's tombstone.
 - Loses to newer writes: a revision loses to each write or delete that beats the revised entry.

@@ -6,9 +6,9 @@ or refuses it, by this table. `tests/unit/test_value_types.py` fails for each pl
 Invariants:
 
 - Typed by attributes: an entry's content type says that it is a collection, so no string can be mistaken for one.
-  Nodes of earlier releases keep the content type, and so do export and import.
-- Any bytes are safe: a node of an earlier release lets HTTP clients write any value with these content types. Without a
-  matching header the value is a string. Other damage raises DamagedCollection when the whole collection is decoded.
+  Export and import keep the content type.
+- Any bytes are safe: a running map or a peer may have any value with these content types. Without a matching header
+  the value is a string. Other damage raises DamagedCollection when the whole collection is decoded.
 """
 
 import base64

@@ -55,7 +55,7 @@ class ResponseHead(NamedTuple):
 
     @property
     def has_node_text(self) -> bool:
-        """Whether the Content-Type is that of a node's texts, as all releases spell it. Proxies use others."""
+        """Whether the Content-Type is that of a node's texts, in exactly its spelling. Proxies use others."""
         return self.content_type == TEXT
 
 

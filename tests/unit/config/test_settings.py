@@ -182,7 +182,7 @@ def test_list_may_have_any_separators(text: str) -> None:
     assert value_of("CLIENT_HOSTS", text) == ("map", "map.shop")
 
 
-def test_cluster_name_keeps_its_quotes_because_nodes_of_earlier_releases_do() -> None:
+def test_cluster_name_keeps_its_quotes_because_peers_compare_it_byte_for_byte() -> None:
     settings = load_settings({}, {"CLUSTER_NAME": ' "fleet" ', "SERVICE_DNS_NAME": '"svc"'})
     assert (settings.cluster_name, settings.service_dns_name) == ('"fleet"', "svc")
 

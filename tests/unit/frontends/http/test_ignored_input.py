@@ -138,7 +138,7 @@ def test_documented_spelling_wins(api):
     "route", [route for route in CLIENT_ROUTES if route.parameters], ids=lambda r: r.method + r.path
 )
 def test_other_spelling_never_causes_an_error(route):
-    """Earlier releases ignored it. So each value that a schema allows must be one that the handler accepts."""
+    """Another spelling is no error. So each value that a schema allows must be one that the handler accepts."""
     values = ["", "0", "-0", "1", "-1", "00005", "0.5", "1e3", "31", "301", "10001", "9" * 18, "9" * 19, "nan", "all"]
     values += ["ALL", "true", "x", "1%0A", "%FF", "%00"]
     known = {"k": "a", "max": "9" * 15, "per": "60", "ttl": "5", "prefix": "p", "channel": "c"}

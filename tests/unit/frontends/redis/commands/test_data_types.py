@@ -12,7 +12,7 @@ from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
 
 HASH_TYPE = encode_attributes(content_type=b"application/x-gossipcar-hash")
-"""Attributes that an HTTP client of an earlier release can give any value."""
+"""Attributes that any value in a running map may have."""
 FULL = (
     "-OOM the map is full; check that CACHE_PREFIXES lists your cache, expire or delete keys, or raise "
     "MAX_STORE_BYTES on all nodes"
