@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.docs.markdown import DOCS, PAGES, README, anchors, links, text_of
+from tests.packaging.docs.markdown import DOCS, PAGES, README, anchors, links
 from tests.support.nodes import ROOT
 from tests.support.releases import RELEASES
 
@@ -37,31 +37,11 @@ def test_pages_that_messages_manifests_and_comments_name_exist() -> None:
     assert [link for link in sorted(named) if not exists(link, README)] == []
 
 
-def moved(link: str) -> str:
-    """Return the place to which the manual sends the reader of an older release's link."""
-    places = {page.name: page.relative_to(DOCS).as_posix() for page in DOCS.rglob("*.md")}
-    for row in re.findall(r"^\| `.*", text_of("operate/older-releases#paths-in-older-messages"), re.MULTILINE):
-        *old_names, page = re.findall("`(.*?)`", row)
-        places |= dict.fromkeys(old_names, page)
-    name, _, anchor = link.removeprefix("docs/").partition("#")
-    return f"docs/{places.get(name, name)}#{anchor}"
-
-
-def has_pointer(link: str) -> bool:
-    """Return whether the link's section has moved, and has left its anchor in a paragraph or row with a link.
-
-    Only links of earlier releases may end at such a pointer.
-    """
-    path, _, anchor = link.partition("#")
-    blocks = re.split(r"\n[\n|]", (ROOT / path).read_text())
-    return any(f'<a id="{anchor}"></a>' in block and links(block) for block in blocks)
-
-
 def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None:
     command = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
     named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
     assert "docs/runbook.md#what-the-doctor-finds" in named
-    assert [link for link in sorted(named) if not (exists(moved(link), README) or has_pointer(moved(link)))] == []
+    assert [link for link in sorted(named) if not exists(link, README)] == []
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:
