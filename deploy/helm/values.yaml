@@ -24,7 +24,6 @@ secretName: gossipcar-peers
 tlsSecretName: ""
 
 # Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
-# Change it with --reset-then-reuse-values: --reuse-values can keep the memory limit of a chart of 0.10 or earlier.
 mapSize: ""
 
 # How the keys of your cache begin, each in quotes: ["db1:", "cache/"]. A full map then evicts these, and keeps the
@@ -38,21 +37,11 @@ seedFile: ""
 seedPrefix: ""
 
 # Prefixes whose keys follow the seed file, each in quotes: ["flags/"]. When the file changes, the nodes write its keys
-# under these, and delete the others. `gossipcar.seedHook` then renders nothing.
+# under these, and delete the others.
 managedPrefixes: []
 
-# For charts with the seed hook: a prefix such as flags/, or a list of them. The hook deletes the keys under it that the
-# seed file lacks.
-seedPrune: null
-
-# Further fields for the pod of `gossipcar.seedHook`, such as `imagePullSecrets`, or `volumes` for `volumeMounts`.
-# With WAIT_FOR_SUCCESSOR, `terminationGracePeriodSeconds` is 120 by default, and limits the hook's wait. With
-# `shareProcessNamespace` or `hostPID`, the hook never waits, so the map is lost if the only pod stops during the hook.
-# The pod lacks your labels, so a mesh must inject a native proxy for the whole namespace.
-seedHookPodSpec: {}
-
-# Whether this release has the objects that are named after the map: the Services, the budget, the seed's ConfigMap and
-# hook, the PodMonitor and the alerts. If releases share a map, set this to true in only one.
+# Whether this release has the objects that are named after the map: the Services, the budget, the seed's ConfigMap,
+# the PodMonitor and the alerts. If releases share a map, set this to true in only one.
 sharedObjects: true
 
 # Labels of the PodMonitor and the PrometheusRule. kube-prometheus-stack ignores both unless the label `release` names

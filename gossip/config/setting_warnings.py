@@ -19,8 +19,8 @@ UNKNOWN_CHART_VALUES = "UNKNOWN_CHART_VALUES"
 
 CHART_VALUES = (
     "image", "serviceName", "readyService", "secretName", "tlsSecretName", "mapSize", "cachePrefixes", "seedFile",
-    "seedPrefix", "managedPrefixes", "seedPrune", "seedHookPodSpec", "sharedObjects", "monitoringLabels", "runbookUrl",
-    "disabledAlerts", "env", "volumeMounts", "resources", "securityContext",
+    "seedPrefix", "managedPrefixes", "sharedObjects", "monitoringLabels", "runbookUrl", "disabledAlerts", "env",
+    "volumeMounts", "resources", "securityContext",
 )  # fmt: skip
 
 _NAMES = [setting.name for setting in SETTINGS]

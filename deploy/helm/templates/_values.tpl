@@ -28,9 +28,11 @@ same list. They don't fail the render, because a chart that has one may be runni
 {{- define "gossipcar.unknownValues" -}}
 {{- $known := list
   "image" "serviceName" "readyService" "secretName" "tlsSecretName" "mapSize" "cachePrefixes" "seedFile" "seedPrefix"
-  "managedPrefixes" "seedPrune" "seedHookPodSpec" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env"
-  "volumeMounts" "resources" "securityContext"
+  "managedPrefixes" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env" "volumeMounts" "resources"
+  "securityContext"
 -}}
+{{- /* These have no effect, but are defaults of 0.15, which copied values and --reuse-values pass on. */ -}}
+{{- $known = concat $known (list "seedPrune" "seedHookPodSpec") -}}
 {{- /* Helm adds `global`. `enabled` is the usual condition, also in a parent chart, whose conditions are hidden here. */ -}}
 {{- $known = concat $known (list "global" "enabled") -}}
 {{- range $dependency := (.Chart | default dict).Dependencies -}}
@@ -53,6 +55,6 @@ same list. They don't fail the render, because a chart that has one may be runni
 
 {{/* Not empty if this release renders the objects that are named after the map. */}}
 {{- define "gossipcar.hasSharedObjects" -}}
-{{- /* With --reuse-values from an older chart, the value is missing. */ -}}
+{{- /* A null counts as the default, and the string "false" as false. */ -}}
 {{- if ne (toString .Values.gossipcar.sharedObjects | lower) "false" }}yes{{ end -}}
 {{- end }}

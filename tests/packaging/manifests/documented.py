@@ -35,8 +35,7 @@ HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
 HELM_MONITORING, HELM_LABELS = blocks("yaml", HELM_PAGE)
 HELM_SEED, BLOCK_SEED = blocks("yaml", FLAGS_PAGE)
 HELM_HOOK = '{{ include "gossipcar.seedHook" . }}\n'
-HOOK_VALUES = HELM_SEED.replace("managedPrefixes", "seedPrune")
-"""The template and the values of a chart that has the seed hook."""
+"""A template with the seed hook, which only the library chart of 0.15 renders."""
 (HELM_FLAGS,) = blocks("json", FLAGS_PAGE)
 BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = blocks("yaml", text_of("use/sessions-and-cache"))
 POLICIES = blocks("yaml", text_of("install/platforms#network-policies"))

@@ -139,7 +139,7 @@ def test_two_subcharts_have_a_map_each(tmp_path):
         assert own.template["metadata"]["labels"]["gossipcar"] == f"live-{name}-peers"
 
 
-def test_chart_that_was_written_for_release_0_6_keeps_its_service_and_gets_no_budget(tmp_path):
+def test_chart_with_only_the_service_and_default_values_names_its_map_after_the_release(tmp_path):
     template = HELM_TEMPLATE.partition('---\n{{ include "gossipcar.podDisruptionBudget"')[0]
     values = "gossipcar: {image: 'gossipcar:1', env: {REDIS_PORT: 6379}}"
     as_root = render_release(write_chart(tmp_path / "root", template, values), "live")

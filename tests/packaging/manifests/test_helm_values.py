@@ -1,4 +1,4 @@
-"""The Helm chart's values for size, cache, seed file and monitoring, and what older charts get without them."""
+"""The Helm chart's values for size, cache, seed file and monitoring."""
 
 import re
 import shutil
@@ -13,20 +13,17 @@ from tests.integration.metrics.promtool import promtool
 from tests.packaging.manifests.documented import (
     HELM,
     HELM_FLAGS,
-    HELM_HOOK,
     HELM_LABELS,
     HELM_MONITORING,
     HELM_PAGE,
     HELM_SEED,
     HELM_TEMPLATE,
     HELM_VALUES,
-    HOOK_VALUES,
     write_chart,
 )
-from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse, schema_errors
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, only, parse
 from tests.support.commands import run
 from tests.support.nodes import ROOT
-from tests.support.releases import write_release
 
 
 def write_site(folder, all_values, template=HELM_TEMPLATE):
@@ -48,31 +45,6 @@ def render_each(folder, all_values):
 
 def memory(manifest):
     return tuple(manifest.node["resources"][kind].get("memory") for kind in ("requests", "limits"))
-
-
-def test_values_and_includes_of_release_0_10_render_the_same_text(tmp_path):
-    write_release("0.10.0", tmp_path, "deploy/helm")
-    released = tmp_path / "deploy" / "helm"
-    names = re.findall(r'define "gossipcar\.(\w+)"', "".join(file.read_text() for file in released.glob("templates/*")))
-    arguments = dict.fromkeys(names, ".") | {"portNumber": "80", "container": '(dict "root" . "env" dict)'}
-    assert len(arguments) == 14
-    template = "".join(f'{name}: {{{{ include "gossipcar.{name}" {a} | quote }}}}\n' for name, a in arguments.items())
-    all_values = [
-        "",
-        "serviceName: a, secretName: '', tlsSecretName: tls, securityContext: {runAsUser: 1}",
-        "secretName: '', env: null, resources: null",
-        "env: {MAX_STORE_BYTES: 256Mi, CACHE_PREFIXES: 'db1:,c/', SEED_FILE: /a, WAIT_FOR_SUCCESSOR: on}",
-        "env: {MAX_STORE_BYTES: null, PEER_PORT: 4000}, resources: {}",
-        "resources: {limits: null}",
-        "resources: {limits: {memory: null, cpu: 1}, requests: {memory: 1000000000}}",
-        "resources: {limits: {memory: 128Mi}}",
-    ]
-    site = write_site(tmp_path / "site", all_values, template)
-    today = helm("template", *site)
-    for library in [*tmp_path.glob("site/charts/*/charts/gossipcar")]:
-        shutil.rmtree(library)
-        shutil.copytree(released, library)
-    assert today == helm("template", *site)
 
 
 def test_map_size_sets_the_limit_of_the_map_and_the_memory(tmp_path):
@@ -169,21 +141,6 @@ def test_chart_refuses_only_a_ttl_that_the_node_refuses(tmp_path):
             render(fields, status=4)
 
 
-def test_seed_hook_prunes_the_prefixes_of_its_value(tmp_path):
-    def options(value):
-        (job,) = parse(helm("template", chart, f"--set-json=gossipcar.seedPrune={value}"))
-        pod = job["spec"]["template"]["spec"]
-        assert ("command" in pod["initContainers"][0]) == (value != "false")
-        return pod["containers"][0]["args"][4:]
-
-    (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    chart = write_chart(tmp_path, HELM_HOOK, "gossipcar: {seedFile: flags.json}")
-    assert [*map(options, ('"a/"', '["a/", "db1:"]', "false"))] == [["--prune=a/"], ["--prune=a/", "--prune=db1:"], []]
-    for value in ("true", '"flags/*"', '"a/,b/"', '[""]'):
-        with pytest.raises(AssertionError, match='give a prefix such as "flags/"'):
-            options(value)
-
-
 @pytest.mark.parametrize(
     ("value", "setting"),
     [
@@ -192,22 +149,17 @@ def test_seed_hook_prunes_the_prefixes_of_its_value(tmp_path):
         ("env: {MANAGED_PREFIXES: a/}", "a/"),
     ],
 )
-def test_managed_prefixes_reach_the_node_and_replace_the_hook(tmp_path, value, setting):
+def test_managed_prefixes_reach_the_node(tmp_path, value, setting):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    values = f"gossipcar: {{seedFile: flags.json, seedPrune: a/, {value}}}"
-    manifest = Manifest(parse(helm("template", write_chart(tmp_path, f"{HELM_TEMPLATE}---\n{HELM_HOOK}", values))))
-    assert manifest.environ["MANAGED_PREFIXES"] == setting
-    assert "Job" not in [document["kind"] for document in manifest.documents]
+    chart = write_chart(tmp_path, values=f"gossipcar: {{seedFile: flags.json, {value}}}")
+    assert Manifest(parse(helm("template", chart))).environ["MANAGED_PREFIXES"] == setting
 
 
 @pytest.mark.parametrize("value", ["seedPrefix: flags/", "env: {SEED_PREFIX: flags/}"])
-def test_seed_prefix_reaches_the_node_and_the_hook(tmp_path, value):
+def test_seed_prefix_reaches_the_node(tmp_path, value):
     (tmp_path / "flags.json").write_text('{"beta": true}')
-    chart = write_chart(tmp_path, f"{HELM_TEMPLATE}---\n{HELM_HOOK}", f"gossipcar: {{seedFile: flags.json, {value}}}")
-    documents = parse(helm("template", chart))
-    (job,) = [document for document in documents if document["kind"] == "Job"]
-    assert job["spec"]["template"]["spec"]["containers"][0]["args"][4:] == ["--seed-prefix=flags/"]
-    environ = Manifest([document for document in documents if document is not job]).environ
+    chart = write_chart(tmp_path, values=f"gossipcar: {{seedFile: flags.json, {value}}}")
+    environ = Manifest(parse(helm("template", chart))).environ
     assert (environ["SEED_PREFIX"], "UNKNOWN_CHART_VALUES" in environ) == ("flags/", False)
 
 
@@ -269,63 +221,11 @@ def test_image_is_a_string_or_has_a_repository_and_a_tag(tmp_path):
     assert {values: (node["image"], node["imagePullPolicy"]) for values, node in nodes.items()} == expected
 
 
-def test_seed_hook_imports_the_file_through_a_sidecar_of_its_own(tmp_path):
-    (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    values = """
-gossipcar:
-  seedFile: flags.json
-  env: {CLIENT_TOKEN_FILE: /token/token, WAIT_FOR_SUCCESSOR: "on"}
-  volumeMounts: [{name: token, mountPath: /token}]
-  seedHookPodSpec: {imagePullSecrets: [{name: pull}], volumes: [{name: token, secret: {secretName: token}}]}
-"""
-    chart = write_chart(tmp_path, HELM_HOOK, values)
-    (job,) = documents = parse(helm("template", "live", chart))
-    assert schema_errors(documents, VERSIONS[:1]) == []
-    annotations, pod = job["metadata"]["annotations"], job["spec"]["template"]["spec"]
-    assert (annotations["helm.sh/hook"], annotations["argocd.argoproj.io/hook"]) == (
-        "post-upgrade,post-rollback",
-        "PostSync",
-    )
-    environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
-    names = "CLIENT_TOKEN_FILE", "WAIT_FOR_SUCCESSOR", "BOOTSTRAP_POLICY", "CLIENT_HOST"
-    assert [environ[name] for name in names] == ["", "on", "strict", "127.0.0.1"]
-    url = f"http://127.0.0.1:{environ['CLIENT_PORT']}"
-    assert pod["containers"][0]["args"] == ["import", environ["SEED_FILE"], "--url", url]
-    assert [volume["name"] for volume in pod["volumes"]] == ["gossipcar-peers", "gossipcar-seed", "token"]
-    assert pod["imagePullSecrets"] == [{"name": "pull"}]
-    assert not any(parse(helm("template", chart, "--set=gossipcar.seedFile=")))
-    with pytest.raises(AssertionError, match='volumeMounts has "token": add that volume to'):
-        helm("template", chart, "--set=gossipcar.seedHookPodSpec.volumes=null")
-
-
-@pytest.mark.parametrize(
-    ("env", "pod_spec", "expected"),
-    [
-        ("", "", (None, None)),
-        ("WAIT_FOR_SUCCESSOR: 'off'", "terminationGracePeriodSeconds: 600", ("off", 600)),
-        ("WAIT_FOR_SUCCESSOR: true", "", ("true", 120)),
-        ("WAIT_FOR_SUCCESSOR: 'on', STOP_SECONDS: 1h", "terminationGracePeriodSeconds: 3605", ("on", 3605)),
-        ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 10", ("on", 10)),
-        ("WAIT_FOR_SUCCESSOR: 'on'", "terminationGracePeriodSeconds: 0", ("on", 0)),
-        ("WAIT_FOR_SUCCESSOR: 'on'", "shareProcessNamespace: true", ("off", None)),
-        ("WAIT_FOR_SUCCESSOR: 'on'", "hostPID: true", ("off", None)),
-    ],
-)
-def test_seed_hook_waits_for_a_successor_like_the_install(env, pod_spec, expected, tmp_path):
-    (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    values = f"gossipcar: {{seedFile: flags.json, env: {{{env}}}, seedHookPodSpec: {{{pod_spec}}}}}"
-    (job,) = parse(helm("template", write_chart(tmp_path, HELM_HOOK, values)))
-    pod = job["spec"]["template"]["spec"]
-    environ = {variable["name"]: variable.get("value") for variable in pod["initContainers"][0]["env"]}
-    assert (environ.get("WAIT_FOR_SUCCESSOR"), pod.get("terminationGracePeriodSeconds")) == expected
-    assert ("lifecycle" in pod["initContainers"][0]) == (expected[0] in ("on", "true"))
-
-
 def test_release_without_shared_objects_has_only_the_same_deployment(tmp_path):
     (tmp_path / "flags.json").write_text(HELM_FLAGS)
-    chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING, HELM_HOOK)), HELM_VALUES + HOOK_VALUES)
+    chart = write_chart(tmp_path, "---\n".join((HELM_TEMPLATE, HELM_MONITORING)), HELM_VALUES + HELM_SEED)
     whole = parse(helm("template", chart))
-    assert len(whole) == 8
+    assert len(whole) == 7
     alone = parse(helm("template", chart, "--set=gossipcar.sharedObjects=false"))
     assert [*filter(None, alone)] == [only("Deployment", whole)]
 

@@ -94,8 +94,8 @@ class Chart(Install):
         self._options = options
 
     def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "on", cpu_limit: str = "") -> None:
-        """Starts a rollout, without waiting for the seed hook. `waits` is WAIT_FOR_SUCCESSOR."""
-        options = [*self._options, "--no-hooks", "--reset-values", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
+        """Starts a rollout. `waits` is WAIT_FOR_SUCCESSOR."""
+        options = [*self._options, "--reset-values", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
         options += [f"--set=gossipcar.env.PEER_TLS_MODE={tls_mode}"] if tls_mode else []
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []

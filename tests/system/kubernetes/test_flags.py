@@ -96,7 +96,7 @@ def deployment_with(command):
     return yaml.safe_dump_all(documents)
 
 
-def test_with_helm_through_an_upgrade_a_rollback_and_a_failed_release(tmp_path):
+def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_release(tmp_path):
     copy_example_chart(tmp_path)
     template = tmp_path / "templates" / "deployment.yaml"
     container = {"name": "app", "image": PUBLISHED, "command": IDLE}
@@ -111,6 +111,17 @@ def test_with_helm_through_an_upgrade_a_rollback_and_a_failed_release(tmp_path):
         application.shell(ROLL_BACK, tmp_path)
         shop.check("a rollback", FIRST)
         assert (shop.install.pod_names(), application.run("get", "jobs", "-o", "name")) == (pods, "")
+
+        def doctors_name_the_mistake():
+            findings = ("\n".join(application.doctor(pod)[1]) for pod in pods)
+            return {"the expiry of 'flags/sale' must be" in text for text in findings}
+
+        shop.ship({"flags/sale": {"value": "on", "expiry": 3600}}, UPGRADE)  # only the nodes refuse this file
+        wait_until(lambda: doctors_name_the_mistake() == {True}, 150, "the broken file", pause=2)
+        shop.check("a broken file", FIRST, seconds=0)
+        application.shell(ROLL_BACK, tmp_path)
+        wait_until(lambda: doctors_name_the_mistake() == {False}, 150, "the restored file", pause=2)
+        shop.check("the rollback of a broken file", FIRST, seconds=0)
 
         edit(template, '"command": ', '"readinessProbe": {"exec": {"command": ["false"]}}, "command": ')
         with ThreadPoolExecutor() as pool:

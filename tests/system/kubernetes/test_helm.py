@@ -1,7 +1,11 @@
-"""The life of a Helm release by the manual's commands. The flags follow the file, and the sessions stay."""
+"""The life of a Helm release by the manual's commands. The flags follow the file, and the sessions stay.
+
+The release begins with the library chart and the seed hook of 0.15.
+"""
 
 import shutil
 import subprocess
+import uuid
 
 import pytest
 
@@ -32,11 +36,10 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     chart, library = tmp_path / "shop", tmp_path / "shop" / "charts" / "gossipcar"
     values, flags = chart / "values.yaml", chart / "flags.json"
     copy_example_chart(chart)
-    edit(values, PUBLISHED, TAGS["0.12.0"])
+    edit(values, PUBLISHED, TAGS["0.15.0"])
     edit(values, "managedPrefixes", "seedPrune")
     (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
-    edit(chart / "templates" / "deployment.yaml", '{{- include "gossipcar.reservedPorts" . | nindent 10 }}', "")
-    write_release("0.12.0", tmp_path, "deploy/helm")
+    write_release("0.15.0", tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)
 
@@ -47,9 +50,13 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
 
         def check(release, limit):
             install = Install(application, f"{release}-shop")
-            for pod in install.running_pods():
-                reads = ["GET flags/limit", "GET flags/beta", *(f"GET session:{number}" for number in SESSIONS)]
-                assert install.redis(*reads, pod=pod["metadata"]["name"]) == [limit, "true", *["ann"] * len(SESSIONS)]
+            pods = [pod["metadata"]["name"] for pod in install.running_pods()]
+            # A kubelet updates the mounts of a changed pod at once, which saves a minute.
+            application.run("annotate", "pods", *pods, "--overwrite", f"refreshed={uuid.uuid4()}")
+            wait_until(lambda: all(install.redis("GET flags/limit", pod=pod) == [limit] for pod in pods), 150, limit)
+            for pod in pods:
+                reads = ["GET flags/beta", *(f"GET session:{number}" for number in SESSIONS)]
+                assert install.redis(*reads, pod=pod) == ["true", *["ann"] * len(SESSIONS)]
 
         def doctor(release):
             return application.run("exec", f"deployment/{release}-shop", "-c", "gossipcar", "--", "gossipcar", "doctor")
@@ -61,8 +68,13 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
         assert {*blue.redis(*(f"SETEX session:{number} 3600 ann" for number in SESSIONS))} == {"+OK"}
         check("blue", "20")
 
-        shutil.copytree(HELM, library, dirs_exist_ok=True)
-        edit(values, TAGS["0.12.0"], PUBLISHED)
+        shutil.rmtree(library)
+        shutil.copytree(HELM, library)
+        edit(values, TAGS["0.15.0"], PUBLISHED)
+        refusal = application.shell("helm upgrade blue . --wait 2>&1 || true", chart)
+        assert "gossipcar.seedHook was removed: set gossipcar.managedPrefixes" in refusal
+        edit(values, "seedPrune", "managedPrefixes")
+        (chart / "templates" / "flags.yaml").unlink()
         run(BLOCK_SETUP[1])  # a deploy script repeats it
         run(UPGRADE)
         check("blue", "20")
