@@ -89,9 +89,9 @@ def test_changed_flags_in_a_new_version_of_the_chart_restart_no_pod(copy, tmp_pa
 
 @pytest.mark.parametrize("earlier_library", ["folder", "archive", "both"])
 def test_steps_of_the_manual_leave_one_library(tmp_path, earlier_library):
-    """The manual of 0.12 copied the library's folder, and that of 0.13 added an archive."""
+    """A chart may hold the library as an unpacked folder, as an archive, or as both."""
     helm("version")
-    write_release("0.12.0", tmp_path, "deploy/helm")
+    write_release("0.15.0", tmp_path, "deploy/helm")
     chart = shutil.copytree(EXAMPLE_CHART, tmp_path / "shop")
     if earlier_library != "archive":
         shutil.copytree(tmp_path / "deploy" / "helm", chart / "charts" / "gossipcar")

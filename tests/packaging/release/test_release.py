@@ -34,12 +34,9 @@ def test_latest_release_in_the_changelog_is_the_current_version() -> None:
 def test_each_release_in_the_changelog_has_the_date_of_its_commit() -> None:
     headings = release_headings()
     assert [heading for heading in headings if not re.fullmatch(r"[\d.]+ \(\d{4}-\d\d-\d\d\)", heading)] == []
-    # Of the two builds of 0.3.0, the first one dates the release.
-    commits = RELEASES | {"0.3.0": RELEASES["0.3.0-early"]}
-    del commits["0.3.0-early"]
-    command = ["git", "show", "--no-patch", "--format=%cs", *commits.values()]
+    command = ["git", "show", "--no-patch", "--format=%cs", *RELEASES.values()]
     dates = subprocess.check_output(command, cwd=ROOT, text=True).split()
-    assert {f"{version} ({date})" for version, date in zip(commits, dates, strict=True)} <= {*headings}
+    assert {f"{version} ({date})" for version, date in zip(RELEASES, dates, strict=True)} <= {*headings}
 
 
 def test_each_release_in_the_changelog_opens_with_what_it_brings() -> None:

@@ -28,12 +28,6 @@ Document = dict[str, Any]
 STALLS = 500
 """One request in so many may take a second, because the cores are busy. Waiting for a peer affects far more."""
 
-FIND_PEERS_LATE = {TAGS[release] for release in ("0.2.0", "0.3.0-early", "0.3.0")}
-"""Images whose nodes learn of new peers from DNS alone, and look them up again only when the TTL of the last answer has
-ended. Here, that takes 30 to 36 s. A node may have found only itself, because its pod was the first to start. Or a
-rollout has replaced all pods that it knows. Then nobody confirms its writes until the next lookup. Since 0.4.0, new
-nodes introduce themselves."""
-
 wait_until = partial(poll, pause=0.5)
 """Each look starts `kubectl`, and often a program in a pod. Without pauses, that would keep a core busy."""
 
@@ -224,14 +218,11 @@ class Application:
     def assert_no_request_suffered(self, except_in: Collection[str] = ()) -> None:
         """Check what the application has seen since the last check.
 
-        In some pods, requests may have failed or waited. In pods that find their peers late, writes may have waited.
-        But even there, no key was missing.
+        In some pods, requests may have failed or waited. But even there, no key was missing.
         """
         wait_until(lambda: self._notes()[self._checked :], 30, "a request since the last check")
         notes = self._notes()
         new, self._checked = notes[self._checked :], len(notes)
-        late = self._pods_that_find_peers_late()
-        new = [note for note in new if not (note.status in ("201", "202") and note.pod.startswith(late))]
         failed = [note for note in new if note.failed and (note.status == "404" or note.pod not in except_in)]
         assert not failed, f"{len(failed)} of {len(new)} requests failed, such as {failed[:5]}"
         slow = [note for note in new if note.is_slow and note.pod not in except_in]
@@ -260,12 +251,6 @@ class Application:
         assert {note.pod for note in writes} == {*pods}, "a pod has written nothing"
         failed = [note for note in writes if note.failed]
         assert not failed, f"{len(failed)} of {len(writes)} writes failed, such as {failed[:5]}"
-
-    def _pods_that_find_peers_late(self) -> tuple[str, ...]:
-        """Return how the names of these pods begin: with that of their ReplicaSet."""
-        found = json.loads(self.run("get", "replicasets", "-o", "json"))["items"]
-        nodes = {each["metadata"]["name"]: each["spec"]["template"]["spec"]["initContainers"][0] for each in found}
-        return tuple(f"{name}-" for name, node in nodes.items() if node["image"] in FIND_PEERS_LATE)
 
     def assert_confirmed_writes_are_in(self, pods: list[str]) -> None:
         confirmed = [note.key for note in self._notes()[self._begin :] if note.method == "PUT" and note.status == "201"]

@@ -2,7 +2,7 @@
 
     python -m tests.system.kubernetes.images FILE [--full]
 
-They are today's Gossipcar, `pause`, which `machines.sh` starts in each pod, and with `--full` the releases since 0.2.0
+They are today's Gossipcar, `pause`, which `machines.sh` starts in each pod, and with `--full` the previous release
 and the Go example. Today's image comes from the file `IMAGE_ARCHIVE`, if the tests of the image have written it.
 This program starts a Docker engine, so it needs root, but neither a network nor a registry.
 """
@@ -21,6 +21,9 @@ from tests.support.releases import RELEASES, write_release
 
 TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
 """The image of each release. `gossipcar:latest` is today's."""
+
+PREVIOUS = [*RELEASES][-1]
+"""The version of the previous release."""
 
 PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 """Today's image under the name in the docs. It is loaded into the machines, so nothing is pulled."""

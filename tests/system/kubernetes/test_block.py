@@ -19,7 +19,7 @@ from tests.packaging.manifests.manifest import KUSTOMIZE
 from tests.packaging.manifests.rules import quantity
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import NAME, PROGRAM, SELECTOR, Application, kubectl, wait_until
-from tests.system.kubernetes.images import PUBLISHED, TAGS
+from tests.system.kubernetes.images import PREVIOUS, PUBLISHED, TAGS
 
 ROUNDS = range(int(os.environ.get("DISRUPTION_ROUNDS", "5")))
 
@@ -277,9 +277,9 @@ def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_
 
 
 @pytest.mark.release
-def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the_move_to_the_block(tmp_path):
+def test_previous_release_keeps_its_map_through_an_update_its_undo_and_the_move_to_the_block(tmp_path):
     def apply_components(kustomize, image):
-        """Applies the kustomization of the README of 0.6, without its rollout settings."""
+        """Applies the components of the folder `kustomize`, with the Service's name that the block has."""
         names = ("all-workloads", "sidecar", "secret", "redis", "own-map")
         rename = f"- {{op: replace, path: /metadata/name, value: {NAME}-peers}}"
         kustomization = {
@@ -291,18 +291,18 @@ def test_install_of_release_0_6_keeps_its_map_through_an_update_its_undo_and_the
         (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         application.run("apply", "-k", str(tmp_path))
 
-    write_release("0.6.0", tmp_path, "deploy/kustomize")
+    write_release(PREVIOUS, tmp_path, "deploy/kustomize")
     (tmp_path / "deployment.yaml").write_text(yaml.safe_dump(deployment(replicas=3)))
     with Application("move") as application:
         application.shell(BLOCK_SETUP[1])
-        apply_components(tmp_path / "deploy" / "kustomize", TAGS["0.6.0"])
+        apply_components(tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS])
         application.wait()
         application.write_old_keys()
         for step in (
             lambda: apply_components(KUSTOMIZE, "gossipcar:latest"),
             lambda: application.run("rollout", "undo", f"deployment/{NAME}"),
             lambda: apply_block(application, deployment(replicas=3)),
-            lambda: application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS['0.6.0']}"),
+            lambda: application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS]}"),
         ):
             before = application.pod_names()
             step()

@@ -20,7 +20,7 @@ from tests.support.nodes import ROOT
 from tests.support.releases import write_release
 from tests.system.kubernetes.application import NAME, Application, manifest, wait_until
 from tests.system.kubernetes.faults import switch_dns
-from tests.system.kubernetes.images import PUBLISHED, TAGS
+from tests.system.kubernetes.images import PREVIOUS, PUBLISHED, TAGS
 from tests.system.kubernetes.installs import Install
 
 pytestmark = pytest.mark.release
@@ -265,10 +265,10 @@ def apply_components(application, folder, kustomize, image, *components):
     application.wait()
 
 
-def test_install_of_release_0_5_keeps_its_map_through_an_update_rollbacks_and_a_new_secret(cluster_script, tmp_path):
-    write_release("0.5.0", tmp_path, "deploy/kustomize")
+def test_previous_release_keeps_its_map_through_an_update_rollbacks_and_a_new_secret(cluster_script, tmp_path):
+    write_release(PREVIOUS, tmp_path, "deploy/kustomize")
     with Application("update") as application:
-        apply_components(application, tmp_path, tmp_path / "deploy" / "kustomize", TAGS["0.5.0"], "sidecar")
+        apply_components(application, tmp_path, tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS], "sidecar")
         application.write_old_keys()
 
         apply_components(application, tmp_path, KUSTOMIZE, "gossipcar:latest", "sidecar")
@@ -282,6 +282,6 @@ def test_install_of_release_0_5_keeps_its_map_through_an_update_rollbacks_and_a_
             apply_components(application, tmp_path, KUSTOMIZE, "gossipcar:latest", "sidecar", component)
             application.assert_nobody_noticed()
 
-        application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS['0.5.0']}")
+        application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS]}")
         application.wait()
         application.assert_nobody_noticed()
