@@ -124,15 +124,10 @@ tests:
       - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="agreed"}', values: 0x40}
       - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="partial"}', values: 0x40}
       - {series: 'gossipcar_exchanges_begun_total{instance="alone", result="failed"}', values: 0+60x40}
-      - {series: 'gossipcar_exchanges_begun_total{instance="withholds", result="agreed"}', values: 0+30x40}
-      - {series: 'gossipcar_exchanges_begun_total{instance="withholds", result="partial"}', values: 0+30x40}
-      - {series: 'gossipcar_faults_total{instance="withholds", kind="entry withheld"}', values: 0+30x40}
-      - {series: 'gossipcar_faults_total{instance="well", kind="peer not reachable"}', values: 0+30x40}
       - {series: 'up{instance="stuck"}', values: 1x40}
       - {series: 'up{instance="well"}', values: 1x40}
       - {series: 'up{instance="busy"}', values: 1x40}
       - {series: 'up{instance="alone"}', values: 1x40}
-      - {series: 'up{instance="withholds"}', values: 1x40}
     alert_rule_test:
       - {alertname: GossipcarNotAgreeing, eval_time: 4m, exp_alerts: []}
       - alertname: GossipcarNotAgreeing
@@ -141,22 +136,17 @@ tests:
           - exp_labels: {severity: warning, instance: stuck}
             exp_annotations:
               summary: stuck does not get in sync with its peers
-              description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
-              runbook_url: docs/runbook.md#gossipcarnotagreeing
-          - exp_labels: {severity: warning, instance: withholds}
-            exp_annotations:
-              summary: withholds does not get in sync with its peers
-              description: No sync has succeeded completely for 10 minutes, or a value is too large for a peer.
+              description: No sync has succeeded completely for 10 minutes.
               runbook_url: docs/runbook.md#gossipcarnotagreeing
   - name: a pod that is deleted after a short stall, and a stuck one that misses a scrape
     interval: 15s
     input_series:
       - {series: 'gossipcar_exchanges_begun_total{instance="deleted", result="agreed"}', values: 0x10 stale}
       - {series: 'gossipcar_exchanges_begun_total{instance="deleted", result="partial"}', values: 0+15x10 stale}
-      - {series: 'gossipcar_faults_total{instance="deleted", kind="entry withheld"}', values: 0+15x10 stale}
       - {series: 'gossipcar_faults_total{instance="deleted", kind="peer not reachable"}', values: 0+15x10 stale}
       - {series: 'up{instance="deleted"}', values: 1x10 stale}
-      - {series: 'gossipcar_faults_total{instance="stuck", kind="entry withheld"}', values: 0+1x15 stale 17+1x20}
+      - {series: 'gossipcar_exchanges_begun_total{instance="stuck", result="agreed"}', values: 0x15 stale 0x20}
+      - {series: 'gossipcar_exchanges_begun_total{instance="stuck", result="partial"}', values: 0+1x15 stale 17+1x20}
       - {series: 'up{instance="stuck"}', values: 1x15 0 1x20}
     alert_rule_test:
       - {alertname: GossipcarPeerPortClosed, eval_time: 4m, exp_alerts: []}
@@ -168,10 +158,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'gossipcar_last_exchange_age_seconds{instance="never"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf}
-      - {series: 'gossipcar_entries_received_total{instance="never"}', values: 0x10}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="lost"}', values: 0+60x10}
       - {series: 'gossipcar_bootstrapping{instance="lost"}', values: 0x10}
-      - {series: 'gossipcar_entries_received_total{instance="lost"}', values: 0+5x10}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="new"}', values: _x8 Inf 1}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="well"}', values: 1x10}
     alert_rule_test:
@@ -189,14 +177,12 @@ tests:
               summary: lost syncs with no peer
               description: Writes to this node don't reach other nodes, and are lost if it stops.
               runbook_url: docs/runbook.md#gossipcarnopeers
-  - name: copies of four minutes, also by an earlier release, and of seven; a refused pod that restarts; a deleted one
+  - name: copies of four minutes and of seven; a refused pod that restarts; a deleted one
     interval: 1m
     input_series:
       - {series: 'gossipcar_bootstrapping{instance="copies"}', values: 1x4 0x15}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="copies"}', values: Inf Inf Inf Inf Inf 1x15}
       - {series: 'up{instance="copies"}', values: 1x20}
-      - {series: 'gossipcar_entries_received_total{instance="earlier"}', values: 0+9000x4 36000x15}
-      - {series: 'gossipcar_last_exchange_age_seconds{instance="earlier"}', values: Inf Inf Inf Inf Inf 1x15}
       - {series: 'gossipcar_bootstrapping{instance="slow"}', values: 1x7 0x12}
       - {series: 'gossipcar_last_exchange_age_seconds{instance="slow"}', values: Inf Inf Inf Inf Inf Inf Inf Inf 1x12}
       - {series: 'up{instance="slow"}', values: 1x20}
