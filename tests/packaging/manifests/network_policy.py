@@ -19,8 +19,7 @@ def _matches_peer(peer: Document, labels: Labels, namespace: str | None) -> bool
 
 
 def _matches_port(ports: list[Document], port: int, protocol: str) -> bool:
-    ranges = [{"endPort": each["port"], **each} for each in ports if each["protocol"] == protocol]
-    return not ports or any(each["port"] <= port <= each["endPort"] for each in ranges)
+    return not ports or any((each["port"], each["protocol"]) == (port, protocol) for each in ports)
 
 
 def allows_ingress(
