@@ -8,7 +8,7 @@ metadata:
 spec:
   clusterIP: None # DNS lists all pods, so that nodes find each other
   publishNotReadyAddresses: true # a node needs its peers to become ready
-  # Only labels that old pods have, too, or new nodes don't find them.
+  # Add no label that the running pods lack, or new nodes don't find them, and the map is lost.
   selector: {app.kubernetes.io/name: gossipcar-example}
   ports: [{name: peers, port: 46747}] # no named `targetPort`: before Kubernetes 1.32, DNS may then leave out the pods
 ---
@@ -42,7 +42,6 @@ metadata:
 spec:
   # One pod can fail while another is replaced; a single one needs WAIT_FOR_SUCCESSOR (docs/operate/keep-the-map.md).
   replicas: 3
-  minReadySeconds: 10 # for a rollback to releases before 0.4, whose copy may miss the latest writes
   strategy:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 0, maxSurge: 1} # an old pod stops only when a new one has the map

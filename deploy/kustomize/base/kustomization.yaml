@@ -21,7 +21,8 @@ patches:
       - op: replace
         path: /metadata/name
         value: gossipcar-example
-      # The pods of some older releases lack this label. See the Service in k8s-deploy.yaml.
+      # Select by the application's label alone, as in k8s-deploy.yaml. Keep this selector: if it has a label that the
+      # running pods lack, new nodes don't find them, and the map is lost.
       - op: remove
         path: /spec/selector/gossipcar
 # Also changes the Service's selector, so that other applications with the sidecar are not peers of this one.

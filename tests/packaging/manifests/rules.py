@@ -206,8 +206,6 @@ def updates_keep_the_map(manifest: Manifest) -> Iterator[str]:
     update = spec.get("strategy", {}).get("rollingUpdate", {})
     if (update.get("maxUnavailable"), update.get("maxSurge")) != (0, 1):
         yield "an update must add a pod before it removes one, one at a time"
-    if spec.get("minReadySeconds", 0) < 5 * _settings(manifest).gossip_interval:
-        yield "a new pod needs a few gossip rounds before an old one is removed"
     if spec["replicas"] < 2 or manifest.budget["spec"].get("maxUnavailable") != 1:
         yield "the map needs two pods or more, of which only one may be evicted at a time"
     if manifest.pod.get("terminationGracePeriodSeconds", 30) < _settings(manifest).stop_seconds + 5:

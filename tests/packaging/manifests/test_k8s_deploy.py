@@ -77,7 +77,6 @@ VIOLATIONS: list[tuple[str, Change]] = [
     ("client_port_can_be_bound", lambda m: m.pod["securityContext"].pop("sysctls")),
     ("client_port_can_be_bound", lambda m: m.pod["securityContext"]["sysctls"][0].update(name="net.core.somaxconn")),
     ("updates_keep_the_map", lambda m: m.deployment["spec"]["strategy"]["rollingUpdate"].update(maxUnavailable="25%")),
-    ("updates_keep_the_map", lambda m: m.deployment["spec"].pop("minReadySeconds")),
     ("updates_keep_the_map", lambda m: m.pod.update(terminationGracePeriodSeconds=5)),
     ("node_is_a_sidecar", lambda m: m.node.pop("restartPolicy")),
     ("node_is_a_sidecar", lambda m: m.pod["initContainers"].insert(0, {**m.app, "name": "first"})),

@@ -247,8 +247,8 @@ class Application:
     def assert_pods_have_confirmed_all_writes(self) -> None:
         """Check the writes of the running pods since these started. The first ones may have waited for other pods."""
         pods = self.pod_names()
+        wait_until(lambda: {*pods} <= {n.pod for n in self._notes() if n.method == "PUT"}, 30, "a write in each pod")
         writes = [note for note in self._notes() if note.method == "PUT" and note.pod in pods]
-        assert {note.pod for note in writes} == {*pods}, "a pod has written nothing"
         failed = [note for note in writes if note.failed]
         assert not failed, f"{len(failed)} of {len(writes)} writes failed, such as {failed[:5]}"
 

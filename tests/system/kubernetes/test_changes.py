@@ -113,5 +113,5 @@ def test_session_is_at_the_next_pod_during_a_rollout(cluster_script: str) -> Non
         application.write_old_keys()
         application.run("rollout", "restart", f"deployment/{NAME}")
         application.wait()
-        wait_until(lambda: application.writes() >= 1000)
+        wait_until(lambda: application.writes() >= 1000, 90, "1,000 writes")
         application.assert_nobody_noticed()

@@ -250,7 +250,7 @@ def test_rollout_stalls_while_dns_is_away_and_keeps_the_map(namespace, cluster_s
 def apply_components(application, folder, kustomize, image, *components):
     """Applies the Deployment of `shop.py` with the named components of the folder `kustomize`, and waits for it."""
     deployment = list(yaml.safe_load_all((KUSTOMIZE / "base" / "example.yaml").read_text()))[-1]
-    deployment["spec"] |= {"replicas": 2, "minReadySeconds": 2}
+    deployment["spec"]["replicas"] = 2
     (shop,) = manifest()[-1]["spec"]["template"]["spec"]["containers"]
     # Under this name, the application's image is not replaced along with the sidecar's.
     deployment["spec"]["template"]["spec"]["containers"] = [shop | {"image": PUBLISHED}]

@@ -31,7 +31,6 @@ metadata:
     gossipcar: sidecar
 spec:
   replicas: 3
-  minReadySeconds: 10
   strategy:
     type: RollingUpdate
     rollingUpdate:
