@@ -25,10 +25,10 @@ SHARED_SETTINGS = {
 
 
 def shared_values(settings: Settings) -> dict[str, str]:
-    """Returns a node's values of the shared settings, by name. Equal values have equal texts, in all releases.
+    """Returns a node's values of the shared settings, by name. Equal values have equal texts, also in 0.15.
 
     It leaves out the wait setting of a closed port, and CLUSTER_NAME, which each message between nodes has anyway.
-    It also leaves out an empty CACHE_PREFIXES, as do the releases that lack the setting.
+    It also leaves out an empty CACHE_PREFIXES.
     """
     given = {name: value for values in settings.by_source().values() for name, value in values.items()}
     closed = {f"{protocol}_WAIT" for protocol in ("REDIS", "MEMCACHED") if f"{protocol}_PORT" not in settings.ports}

@@ -16,8 +16,8 @@ class FieldNames:
 
     def __init__(self, *names: str, exact_wins: bool = False) -> None:
         """With `exact_wins`, another spelling doesn't count beside the documented one, or if its value is 0, which
-        serializers write for an unset number. This is for objects whose unknown fields are ignored, so that such a field
-        is no error."""
+        serializers write for an unset number. This is for objects whose unknown fields are ignored, so that such a
+        field is no error."""
         self.names = frozenset(names)
         self._by_lower_case = {name.lower(): name for name in names}
         self._exact_wins = exact_wins

@@ -1,7 +1,6 @@
 """Batches: groups of publications on their way to all nodes (see `gossip.pubsub.broker`).
 
-A batch is stored as an entry under an internal key. So pushes and gossip rounds replicate it, and nodes of earlier
-releases pass it on.
+A batch is stored as an entry under an internal key. So pushes and gossip rounds replicate it.
 
 Batches and notices are the *pub/sub entries*.
 

@@ -49,7 +49,7 @@ def test_new_pods_stay_unready_beside_an_old_one_which_keeps_its_majority(start,
     wait_until(lambda: ask(old, WRITES[:1]) == ["+OK"], what="a write with a majority of one")
     assert old.get("flag", "session") == b"flag=on\nsession=anna\n"
     report = doctor(peers_flag([old.peer_port]), f"--peer-secret-file={tmp_path}/secret")
-    assert any(line.startswith("error    peer 127.0.0.1:") and "roll out 0.15 first" in line for line in report.lines)
+    assert any(line.startswith("wrong    peer 127.0.0.1:") and "roll out 0.15 first" in line for line in report.lines)
     assert [(node.is_ready(), node.stats()["entries"]) for node in new] == [(False, "0")] * 2
 
 

@@ -27,7 +27,6 @@ from tests.support.commands import run_command
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program
-from tests.support.releases import write_release
 
 OLD_SECRET = "the old secret, at random"
 PODS = ("POD", "shop-2", "shop-3")
@@ -108,20 +107,9 @@ class Cluster:
             "PEERS": ",".join(f"127.0.0.1:{port}" for port in ports),
             "PEER_SECRET_FILE": str(self._mounted),
         }
-        earlier = folder / "release"
-        earlier.mkdir()
-        write_release("0.6.0", earlier, "gossipcar.py", "gossip")
-        variants = (("1Mi", ROOT), ("1Mi", ROOT), ("1000", earlier))  # so the others withhold values from one node
         self.nodes = [
-            stack.enter_context(
-                RunningNode(
-                    f"--my-pod-name=shop-{number}",
-                    peer_port=port,
-                    environ={**settings, "MAX_VALUE_BYTES": limit},
-                    root=root,
-                )
-            )
-            for number, (port, (limit, root)) in enumerate(zip(ports, variants, strict=True), 1)
+            stack.enter_context(RunningNode(f"--my-pod-name=shop-{number}", peer_port=port, environ=settings))
+            for number, port in enumerate(ports, 1)
         ]
         self._stack, self._settings = stack, settings
         self.api = stack.enter_context(KubernetesApi(objects(), lambda pod: self.nodes[PODS.index(pod)].log))
@@ -161,6 +149,16 @@ class Cluster:
             assert time.monotonic() < deadline, f"{example.command}\nprinted\n{done.stdout}{done.stderr}"
             time.sleep(0.2)
 
+    def shrink_last_pod(self) -> None:
+        """Restarts the last node with a map that is too small, so that it refuses its peers' large values."""
+        wait_until(lambda: are_in_sync(self.nodes))
+        self.nodes[-1].kill()
+        wait_until(lambda: "level=warning" in self.nodes[0].log)
+        flags = "--my-pod-name=shop-3", "--max-store-bytes=1Ki"
+        small = RunningNode(*flags, peer_port=self.nodes[-1].peer_port, environ=self._settings)
+        self.nodes[-1] = self._stack.enter_context(small)
+        wait_until(small.is_ready)
+
     def replace_first_pod(self, name: str) -> None:
         """Kill the node of `POD`, with its log, and start another one at its ports."""
         old = self.nodes[0]
@@ -195,15 +193,16 @@ def test_runbook(cluster: Cluster) -> None:
     page = [example for example in page if example not in for_a_wrong_value()]
     cluster.run(first_look)  # while the nodes are in sync
     node = cluster.nodes[0]
-    assert node.put("report/1", b"x" * 2000) == 201
+    cluster.shrink_last_pod()
+    assert node.put("report/1", b"x" * 3000) == 201
     assert [node.put(key, b"ann") for key in ("sess:8f3a", "sess:77c1", "5be2")] == [201] * 3
-    wait_until(lambda: "entry withheld" in node.log, what="a node that refuses a value")
+    wait_until(lambda: "entry refused, full" in cluster.nodes[-1].log, what="a node that refuses a value")
     printed = {example.command: cluster.run(example) for example in page}
     (usage,) = [output for command, output in printed.items() if "grep usage:" in command]
-    assert "prefix 'report/': 2,008 bytes in 1 key" in usage
+    assert "prefix 'report/': 3,008 bytes in 1 key" in usage
     assert "prefix 'sess:': 24 bytes in 2 keys" in usage
     (reasons,) = [output for command, output in printed.items() if 'msg="entry ' in command]
-    assert 'msg="entry withheld"' in reasons
+    assert 'msg="entry refused, full"' in reasons
     assert node.get("report/1") is None
     assert cluster.container["resources"]["limits"]["memory"] == "448Mi", "the next apply would undo a command's change"
     larger = yaml.safe_load((DOCS / "operate/sizing.md").read_text().split("```yaml")[1].split("```")[0])
