@@ -5,7 +5,8 @@
 - An *unprotected* value is a cache entry with a TTL outside the prefixes, such as a session from before the setting.
   Those that only a memcached client can have written don't count. `gossip.keyspace.protection` deals with the others.
 
-Without CACHE_PREFIXES, any value with a TTL may be a session. So it counts those that are evicted soon after their use.
+Without CACHE_PREFIXES, it counts the sessions that are evicted soon after their use. If no key is named like a session,
+any value with a TTL may be one.
 """
 
 from gossip.clock import MICROS, HybridClock, MonotonicMicros, UnixMicros
@@ -13,6 +14,7 @@ from gossip.observability.near_limit import REMEMBER_SECONDS
 from gossip.store.entries.entry import INTERNAL, Entry, entry_size
 from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
 from gossip.store.entries.writers import must_be_from_memcached
+from gossip.store.keys.sessions import is_session_key
 from gossip.store.retention.capacity import ENTRY_OVERHEAD
 from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.unprotected_load import UnprotectedLoad
@@ -86,7 +88,8 @@ class CacheCensus:
     def on_eviction(self, key: bytes, entry: Entry, idle_seconds: float) -> None:
         """Counts a cache entry that is about to be evicted, if it is of a kind that the node warns about."""
         if not self._prefixes:
-            if entry.expires_at and idle_seconds < EARLY_EVICTION_SECONDS:
+            may_be_session = is_session_key(key) if self._lru.sessions.count else entry.expires_at
+            if may_be_session and idle_seconds < EARLY_EVICTION_SECONDS:
                 self._early_evictions += 1
                 self._last_early_eviction = self._clock.monotonic(), idle_seconds
         elif self._tag_memory and self._is_tag(key, entry):
@@ -106,7 +109,7 @@ class CacheCensus:
         return (
             f"the full map has evicted {self._early_evictions:,} values with a TTL soon after their use, so users may "
             f"have been logged out (the latest {seconds_ago:,.0f} s ago, after {idle_seconds:,.0f} s without use): "
-            "list your cache in CACHE_PREFIXES, or raise MAX_STORE_BYTES"
+            "raise MAX_STORE_BYTES, or see docs/use/sessions-and-cache.md"
         )
 
     @property

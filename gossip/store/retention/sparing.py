@@ -1,0 +1,70 @@
+"""The rule for when eviction *spares* the sessions, and takes only other cache entries.
+
+Sessions are spared while they take less than their *allowance*: half of the map, or less if unevictable values leave
+too little room. Beyond it, all cache entries are evicted in LRU order, so the oldest sessions make room for new ones.
+
+A spared session is an ordinary cache entry. So sparing changes no reply to a write, and nothing about a flush.
+"""
+
+from collections.abc import Iterable
+
+from gossip.store.retention.capacity import Capacity
+from gossip.store.retention.lru_index import LruIndex
+
+MAX_SESSION_SHARE = 1 / 2
+
+MIN_OTHER_SHARE = 1 / 10
+"""The fraction of the map that the other cache entries keep. With less, new locks would be evicted at once."""
+
+
+def session_allowance(unevictable_fill: float) -> float:
+    """Returns the fraction of the map up to which sessions are spared, beside this fraction of unevictable values."""
+    return max(0.0, min(MAX_SESSION_SHARE, 1 - MIN_OTHER_SHARE - unevictable_fill))
+
+
+def spares_sessions(eviction_policy: str, has_cache_prefixes: bool) -> bool:
+    """Returns whether these settings spare sessions. Each other choice says itself what may be evicted."""
+    return eviction_policy == "volatile-lru" and not has_cache_prefixes
+
+
+class SessionSparing:
+    """Applies the rule to one store. Needs no lock."""
+
+    def __init__(self, lru: LruIndex, capacity: Capacity, is_enabled: bool) -> None:
+        """`is_enabled` comes from `spares_sessions`."""
+        self._lru = lru
+        self._capacity = capacity
+        self._is_enabled = is_enabled
+        self._nodes_of_0_15: frozenset[int] = frozenset()
+        """The peers that don't know the non-session watermark. They would keep the entries that this node has evicted,
+        and so miss their deletes. So nothing is spared beside them."""
+
+    @property
+    def allowance(self) -> float:
+        """The fraction of the map up to which sessions are spared now; 0 if they are not spared at all."""
+        if not self._is_enabled or self._nodes_of_0_15:
+            return 0.0
+        return session_allowance(self._capacity.unevictable_fill())
+
+    @property
+    def is_active(self) -> bool:
+        """Whether the next eviction spares the sessions."""
+        return self._capacity.share_of(self._lru.sessions) < self.allowance
+
+    @property
+    def fill(self) -> float:
+        """The fraction of their allowance that sessions take, up to 1; 0 without sessions, or under other settings."""
+        if not (self._is_enabled and self._lru.sessions.count):
+            return 0.0
+        share = self._capacity.share_of(self._lru.sessions)
+        return share / max(share, self.allowance)
+
+    def on_node_of_0_15(self, node_id: int) -> None:
+        """Notes a message from a peer that lacks the non-session watermark."""
+        if node_id not in self._nodes_of_0_15:
+            self._nodes_of_0_15 |= {node_id}
+
+    def on_membership(self, running: Iterable[object]) -> None:
+        """Forgets the peers of 0.15 whose node IDs are not among those `running`."""
+        if self._nodes_of_0_15:
+            self._nodes_of_0_15 = self._nodes_of_0_15.intersection(running)
