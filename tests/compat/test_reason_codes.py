@@ -1,4 +1,4 @@
-"""This release decides by reason codes, while releases up to 0.13 match its sentences. The real code makes each one."""
+"""Peers, clients and commands decide by reason codes, never by the wording. The real code makes each answer."""
 
 import re
 from dataclasses import replace
@@ -35,7 +35,7 @@ from tests.support.commands import run_command
 from tests.support.fakes import make_bootstrap, make_protocol, make_store, request_of, text_of
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.outside import settings_with
-from tests.support.releases import check_out, import_client, releases_before
+from tests.support.releases import PREVIOUS_RELEASE, check_out, import_client
 from tests.support.scripted_node import response, scripted_node
 from tests.unit.frontends.http.api import Api
 from tests.unit.sync.new_node import IN_SYNC, OWN, A, B, Case
@@ -133,58 +133,51 @@ ANSWERS = {
     "stranger": lambda: exchange("test", PEER_ADMISSION="discovered", MY_POD_IP="10.0.0.1"),
     "no memory": without_memory,
     "no connection": lambda: _REJECTION,
-    "ignored parameter": lambda: Api().put("/map/a?timeout=1"),
-    "changed ETag": lambda: Api().put("/map/a", If_Match='W/"1-1"'),
     "absent": lambda: Api().get("/map/a"),
     "no token": without_token,
     "invalid line": lambda: Api().post("/import", b"{}"),
     "wrong port": lambda: Api(is_peer_port=True).post("/export", b""),
-    "invalid parameter": lambda: Api().post("/map?k=a&add=x"),
 }
 
-STARTING = "(?!this node is stopping|this node has copied the map|.*; try again).{0,285}(this node|known addresses)"
-"""A peer reads only 300 bytes."""
-PINNED = [
-    # Nodes, since 0.6 to 0.10: whether a new pod waits for this node's map.
-    *((name, 503, STARTING) for name in WITHOUT_MAP | HELD_BY_POLICY),
-    *((name, 503, "this node has copied the map") for name in WITH_MAP),
-    ("stopping", 503, "this node is stopping"),
-    ("foreign check", 403, "this node belongs to another cluster"),
-    ("foreign message", 403, "this node belongs to another cluster"),
-    ("stranger", 503, r".*discovery does not list the sender \(PEER_ADMISSION=discovered\)"),
-    ("no memory", 503, ".*; try again"),
-    ("no connection", 503, ".*; try again"),
-    # Clients, since 0.3: whether `get` returns None, and whether a node is found. Since 0.13: an argument's name.
-    ("absent", 404, "none of the keys asked for is in the map$"),
-    ("no token", 401, "this node wants a token"),
-    ("invalid parameter", 422, "add must be .*for example add="),
-    ("changed ETag", 412, "If-Match has an ETag "),
-    ("ignored parameter", 201, "299 - \"the parameter 'timeout'"),
-    # Commands, since 0.6: the exit status of `doctor`, and the errors of `import` and `export`.
-    *((name, 503, ".*BOOTSTRAP_POLICY") for name in [*HELD_BY_POLICY, "copied, but refused"]),
-    ("invalid line", 422, "line "),
-    ("wrong port", 404, "(?!.*/map)"),
+RELEASED_CODES = [
+    *((name, 503, "starting") for name in WITHOUT_MAP | HELD_BY_POLICY),
+    *((name, 503, "copied") for name in WITH_MAP),
+    ("stopping", 503, "stopping"),
+    ("foreign check", 403, "other-cluster"),
+    ("foreign message", 403, "other-cluster"),
+    ("stranger", 503, "not-admitted"),
+    ("no memory", 503, "busy"),
+    ("no connection", 503, "busy"),
+    ("absent", 404, "absent"),
+    ("no token", 401, "token-required"),
+    ("invalid line", 422, "invalid-line"),
+    ("wrong port", 404, "unknown-path"),
 ]
 
 
-@pytest.mark.parametrize(("name", "status", "pattern"), PINNED)
-def test_sentence_keeps_the_words_that_earlier_releases_match(name, status, pattern):
-    """If this fails, restore the words. The patterns are those of released code, which knows no reason codes: with
-    other words, a rollback can lose the map, or an application's `get` raises for each absent key."""
+@pytest.mark.parametrize(("name", "status", "code"), RELEASED_CODES)
+def test_answer_keeps_its_released_status_and_code(name, status, code):
+    """With another code, a rollback can lose the map, or an application's `get` raises for each absent key."""
     answer = ANSWERS[name]()
-    assert answer.status == status
-    assert re.match(pattern, text_of(answer) or dict(answer.headers)["Warning"])
+    assert (answer.status, dict(answer.headers)["Gossip-Reason"]) == (status, code)
+
+
+@pytest.mark.parametrize(
+    ("answer", "pattern"),
+    [
+        (lambda: Api().post("/map?k=a&add=x"), "add must be .*for example add="),
+        (lambda: Api().put("/map/a", If_Match='W/"1-1"'), "If-Match has an ETag "),
+        (lambda: Api().put("/map/a?timeout=1"), "299 - \"the parameter 'timeout'"),
+    ],
+    ids=["invalid parameter", "changed ETag", "ignored parameter"],
+)
+def test_sentence_keeps_the_words_in_which_released_clients_find_an_argument_s_name(answer, pattern):
+    answered = answer()
+    assert re.match(pattern, text_of(answered) or dict(answered.headers)["Warning"])
 
 
 def reworded(name, text=b"other words"):
     return encode_head(ANSWERS[name](), len(text)) + text
-
-
-def without_code(name):
-    """Returns an answer as an earlier release sends it."""
-    answer = ANSWERS[name]()
-    body = b"".join(answer.body)
-    return encode_head(answer._replace(headers=()), len(body)) + body
 
 
 each_form = pytest.mark.parametrize(
@@ -192,7 +185,6 @@ each_form = pytest.mark.parametrize(
     [
         reworded,
         pytest.param(partial(reworded, text=b"this node is stopping; try again"), id="misleading"),
-        without_code,
     ],
 )
 
@@ -263,7 +255,6 @@ def test_unknown_code_is_no_absent_key():
     ("answer", "error"),
     [
         (lambda: reworded("invalid line", b"no key in line 2"), "no key in line 2"),
-        (lambda: without_code("invalid line"), "line 1: a record is needed"),
         (lambda: reworded("no memory", b"line up"), "line 2: line up"),
         (lambda: reworded("wrong port", b"/map is elsewhere"), "/map is elsewhere"),
     ],
@@ -280,18 +271,13 @@ def test_wording_does_not_decide_whether_a_stall_is_an_error_for_the_doctor(name
     reports = [
         stats | {"stalled": "yes", "notReadyBecause": "other words"},
         stats | {"stalled": "yes", "notReadyBecause": "see BOOTSTRAP_POLICY"},
-        {"notReadyBecause": stats["notReadyBecause"]},  # of an earlier release
     ]
     level = "wrong" if name in [*HELD_BY_POLICY, "copied, but refused"] else "warning"
-    assert [finding.level for report in reports for finding in check_readiness(report)] == [level] * 3
+    assert [finding.level for report in reports for finding in check_readiness(report)] == [level] * 2
 
 
-*OLDER, PREVIOUS = releases_before(None)[2:]  # from 0.3.0 on
-
-
-@pytest.mark.parametrize("version", [*(pytest.param(each, marks=pytest.mark.release) for each in OLDER), PREVIOUS])
-def test_earlier_release_reads_errors_that_have_a_code(version, tmp_path, tmp_path_factory):
-    root = check_out(version, tmp_path_factory)
+def test_previous_release_and_this_one_read_each_other_s_codes(tmp_path, tmp_path_factory):
+    root = check_out(PREVIOUS_RELEASE, tmp_path_factory)
     (tmp_path / "secret").write_text("a secret that all applications share")
     secret = f"--peer-secret-file={tmp_path}/secret"
     with (
