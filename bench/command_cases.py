@@ -27,6 +27,7 @@ _KEY = re.compile(r"string|hash|set|zset|few|other\d*")
 ON_KEYS = [
     *(f"{name} hash" for name in ("EXISTS", "TOUCH", "TYPE", "MEMORY USAGE")),
     *(f"SET other# $; {name} other#" for name in ("DEL", "UNLINK", "GETDEL")),
+    "SET other# $; DELEX other# IFEQ $",
     *(f"COPY hash other#; {name} other# other; DEL other#" for name in ("RENAME", "RENAMENX")),
     *(f"{name} hash" for name in ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")),
     *(f"{name} hash 3#" for name in ("EXPIRE", "PEXPIRE")),
@@ -89,7 +90,6 @@ ONLY_PLAIN = [
 WITHOUT_CASE = {
     "QUIT": "closes the connection",
     "AUTH": "needs a token, which the measured nodes don't have",
-    "DELEX": "0.14 refuses it, so there is nothing to compare",
 }
 
 

@@ -10,7 +10,7 @@ from tests.support.cluster import are_in_sync, start_node
 from tests.support.gate import Gate
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out, releases_before
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
 from tests.support.watcher import Watcher
 
@@ -34,7 +34,7 @@ def delete_in_each_way(node, redis):
     assert redis.ask("EVAL", "return redis.call('DEL', KEYS[1])", 1, "script") == 0
 
 
-@pytest.mark.parametrize("release", ["", "0.14.0"], ids=["current", "0.14.0"])
+@pytest.mark.parametrize("release", ["", PREVIOUS_RELEASE], ids=["current", "previous"])
 def test_later_delete_wins_after_a_partition_over_each_protocol(release, tmp_path, tmp_path_factory):
     (tmp_path / "secret").write_text("a secret that all pods share")
     flags = f"--peer-secret-file={tmp_path}/secret", "--redis-port=0", "--memcached-port=0"
@@ -65,21 +65,3 @@ def test_later_delete_wins_after_a_partition_over_each_protocol(release, tmp_pat
         assert nodes[0].put("end", b"") == 201
         seen = {*iter(lambda: watcher.next().data.get("key", ""), "end")}
         assert seen - {""} == {"limit", "kept", "rewritten"}
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("release", releases_before(None))
-def test_each_release_takes_a_blind_tombstone(release, tmp_path_factory):
-    new_port, old_port = free_ports(2)
-    with (
-        Gate() as gate,
-        start_node(new_port, [gate.proxy(old_port)], ROOT) as new,
-        start_node(old_port, [gate.proxy(new_port)], check_out(release, tmp_path_factory)) as old,
-    ):
-        wait_until(lambda: new.is_ready() and new.stats()["nOutSyncs"] != "0")
-        with gate.closed():
-            wait_until(lambda: new.stats()["failingPeers"], seconds=60)
-            assert (old.put("session", b"ann"), old.put("kept", b"ann")) == (201, 201)
-            assert requests.delete(f"{new.url}/map/session", timeout=20).status_code == 404
-        wait_until(lambda: new.get("kept") and new.stats()["fingerprint"] == old.stats()["fingerprint"], seconds=60)
-        assert (new.get("session"), old.get("session")) == (None, None)

@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import requests
 
-from tests.support.cluster import cluster, peers_flag
+from tests.support.cluster import cluster
 from tests.support.eviction_policy import ALLKEYS, ask, ask_each, replace, wait_for_cache_entries, wait_for_equal_stores
-from tests.support.nodes import ROOT, RunningNode, wait_until
-from tests.support.releases import RELEASES, check_out
+from tests.support.nodes import ROOT, wait_until
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
 
 CACHE = "--cache-prefixes=db1:,cache/"
@@ -76,8 +76,8 @@ def misfits(node):
 @pytest.mark.parametrize(
     ("version", "setting"),
     [
-        pytest.param("0.9.0", ALLKEYS, id="0.9.0-allkeys-lru", marks=pytest.mark.release),
-        pytest.param("0.9.0", "--eviction-policy=volatile-lru", marks=pytest.mark.release),
+        pytest.param(PREVIOUS_RELEASE, ALLKEYS, id="previous-allkeys-lru", marks=pytest.mark.release),
+        pytest.param(PREVIOUS_RELEASE, "--eviction-policy=volatile-lru", marks=pytest.mark.release),
         ("this", "--cache-prefixes="),
         ("this", "--cache-prefixes=user/"),
     ],
@@ -107,17 +107,3 @@ def test_rollout_of_the_setting_and_its_undo_lose_no_value(flags, version, setti
         for index in range(3):
             replace(nodes, index, *flags, setting, root=before)
             write_and_check(nodes[index])
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("version", RELEASES)
-def test_each_earlier_release_carries_cached_and_protected_values(version, tmp_path_factory):
-    with cluster([["--redis-port=0", CACHE]] * 3) as nodes:
-        for prefix in ("cache/", "user/"):
-            write_each_kind(nodes[0], prefix)
-        with RunningNode(peers_flag([nodes[0].peer_port]), root=check_out(version, tmp_path_factory)) as old:
-            wait_for_equal_stores([*nodes, old])
-            assert requests.get(f"{old.url}/map?k=cache/page&k=user/session", timeout=60).text == (
-                "cache/page=p\nuser/session=s\n"
-            )
-        assert misfits(nodes[0]) == set()

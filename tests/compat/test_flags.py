@@ -1,4 +1,4 @@
-"""Flags in a cluster with a peer secret, beside nodes of 0.12."""
+"""Flags in a cluster with a peer secret, also beside the previous release."""
 
 import json
 
@@ -10,12 +10,12 @@ from tests.support.cluster import cluster, have_equal_stores, start_node
 from tests.support.commands import run_command
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 
 @pytest.fixture(scope="module")
 def old_root(tmp_path_factory):
-    return check_out("0.12.0", tmp_path_factory)
+    return check_out(PREVIOUS_RELEASE, tmp_path_factory)
 
 
 @pytest.fixture

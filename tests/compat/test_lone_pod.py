@@ -1,4 +1,4 @@
-"""A pod that was alone for longer than tombstones last keeps its map, also beside earlier releases."""
+"""A pod that was alone for longer than tombstones last keeps its map, also beside the previous release."""
 
 import random
 import signal
@@ -15,7 +15,7 @@ from tests.support.commands import doctor
 from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 pytestmark = pytest.mark.independent
 
@@ -33,7 +33,7 @@ class Pods(ExitStack):
         (folder / "secret").write_text("a secret that all pods share")
         self.flags = [f"--peer-secret-file={folder}/secret", f"--tombstone-ttl={TOMBSTONE_SECONDS}"]
         self.ports = free_ports(6)
-        self._roots = {"new": ROOT} | {name: check_out(f"{name}.0", tmp_path_factory) for name in ("0.11", "0.12")}
+        self._roots = {"new": ROOT, "old": check_out(PREVIOUS_RELEASE, tmp_path_factory)}
 
     def start(self, number, release="new", peers=None):
         flags = *self.flags, "--bootstrap-policy=strict", "--wait-for-successor=on", peers_flag(peers or self.ports)
@@ -45,8 +45,6 @@ class Pods(ExitStack):
         wait_until(lambda: lone.is_ready() and former.is_ready())
         write_keys(lone)
         wait_until(lambda: have_equal_stores([lone, former], KEYS)() and former.stats()["nInSyncs"] != "0")
-        # A node of 0.11 counts as new, and so is never stale, until it has had a peer for one grace period.
-        watch([lone, former], GRACE_SECONDS + 2)
         stop(former)
         assert lone.put("deleted", b"1") == 201
         assert requests.delete(f"{lone.url}/map/deleted", timeout=10).status_code == 204
@@ -103,7 +101,7 @@ def watch(nodes, seconds, keys=KEYS):
     wait_until(has_ended, seconds + 30, pause=0.2)
 
 
-@pytest.mark.parametrize("release", ["new", "0.11"])
+@pytest.mark.parametrize("release", ["new", "old"])
 def test_new_pods_that_cannot_copy_the_map_leave_it_alone(pods, release):
     gate = pods.enter_context(Gate())
     routes = [gate.proxy(port) for port in pods.ports]
@@ -119,7 +117,7 @@ def test_new_pods_that_cannot_copy_the_map_leave_it_alone(pods, release):
     watch([lone, *new], 2)
 
 
-@pytest.mark.parametrize(("before", "after"), [("new", "new"), ("0.11", "new"), ("new", "0.11")])
+@pytest.mark.parametrize(("before", "after"), [("new", "new"), ("old", "new"), ("new", "old")])
 def test_no_pod_turns_stale_after_a_scale_up(pods, before, after):
     lone, new = pods.start_lone_pod(before), []
     with busy(lone):
@@ -135,8 +133,8 @@ def test_no_pod_turns_stale_after_a_scale_up(pods, before, after):
 
 
 def test_each_successor_of_a_lone_pod_copies_the_map_once(pods):
-    pod = pods.start_lone_pod("0.11")
-    for number, release in enumerate(["new", "new", "0.11", "new"], 2):
+    pod = pods.start_lone_pod("old")
+    for number, release in enumerate(["new", "new", "old", "new"], 2):
         pod.process.terminate()
         successor = pods.start(number, release)
         assert (pod.process.wait(60), "handed over" in pod.log) == (0, True)
@@ -147,9 +145,7 @@ def test_each_successor_of_a_lone_pod_copies_the_map_once(pods):
         pod = successor
 
 
-@pytest.mark.parametrize(
-    ("cut_off", "other"), [("new", "new"), ("0.12", "new"), ("new", "0.12"), ("0.11", "new"), ("new", "0.11")]
-)
+@pytest.mark.parametrize(("cut_off", "other"), [("new", "new"), ("old", "new"), ("new", "old")])
 def test_paused_pod_brings_no_deleted_key_back(pods, cut_off, other):
     paused, active = pods.start(0, cut_off), pods.start(1, other)
     wait_until(lambda: paused.is_ready() and active.is_ready())
@@ -162,11 +158,10 @@ def test_paused_pod_brings_no_deleted_key_back(pods, cut_off, other):
     wait_until(lambda: active.stats()["tombstoneBytes"] == "0", what="tombstone GC")
     paused.process.send_signal(signal.SIGCONT)
     wait_until(have_equal_stores([paused, active], KEYS - 1))
-    if cut_off == "new":
-        wait_until(lambda: "removed keys" in paused.log)
-        assert paused.log.count('msg="removed keys that its peers lack" keys=1 because="it was out of sync for') == 1
-        report = doctor(*pods.flags, f"--client-port={paused.client_port}", f"--peer-port={paused.peer_port}")
-        assert ["it has removed 1 key that its peers lack" in line for line in report.about("replica")] == [True]
+    wait_until(lambda: "removed keys" in paused.log)
+    assert paused.log.count('msg="removed keys that its peers lack" keys=1 because="it was out of sync for') == 1
+    report = doctor(*pods.flags, f"--client-port={paused.client_port}", f"--peer-port={paused.peer_port}")
+    assert ["it has removed 1 key that its peers lack" in line for line in report.about("replica")] == [True]
 
 
 def test_busy_pod_does_not_turn_stale_beside_a_job_that_it_cannot_call(pods):
@@ -177,9 +172,7 @@ def test_busy_pod_does_not_turn_stale_beside_a_job_that_it_cannot_call(pods):
     assert VERDICT not in lone.log
 
 
-@pytest.mark.parametrize(
-    ("release", "then"), [("new", "serves"), ("new", "stops"), ("0.12", "gets a peer"), ("0.11", "stops")]
-)
+@pytest.mark.parametrize(("release", "then"), [("new", "serves"), ("new", "stops"), ("old", "gets a peer")])
 def test_pod_keeps_its_map_if_its_peer_dies_after_a_needless_verdict(pods, release, then, is_full_run):
     gate, keys = pods.enter_context(Gate()), 20_000 if is_full_run else KEYS
     pods.flags.append("--stop-seconds=120")
@@ -206,7 +199,7 @@ def test_pod_keeps_its_map_if_its_peer_dies_after_a_needless_verdict(pods, relea
 
 
 @pytest.mark.alone  # the pods must meet within the grace period
-@pytest.mark.parametrize("others", ["new", pytest.param("0.11", marks=pytest.mark.release)])
+@pytest.mark.parametrize("others", ["new", pytest.param("old", marks=pytest.mark.release)])
 def test_cut_off_pod_brings_no_deleted_key_back_through_a_new_pod(pods, others):
     gate = pods.enter_context(Gate())
     here, there = pods.ports[:2], pods.ports[2:4]

@@ -1,4 +1,4 @@
-"""Flags follow SEED_FILE in a real cluster with a peer secret, also beside nodes of 0.13 and 0.14."""
+"""Flags follow SEED_FILE in a real cluster with a peer secret, also beside the previous release."""
 
 import json
 import shlex
@@ -13,7 +13,7 @@ from tests.support.commands import doctor, run_command
 from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 A = {"flags/beta": "on", "flags/old": "on"}
 B = {"flags/beta": "off", "flags/new": "on"}
@@ -112,8 +112,8 @@ def test_newest_file_holds_while_its_pod_hangs_and_goes_when_that_has_stopped(po
     wait_for(others, A)
 
 
-def test_nodes_of_0_13_get_the_flags_and_show_no_receipt(pods, tmp_path_factory):
-    old = [pods.start(number, A, check_out("0.13.0", tmp_path_factory), is_managed=False) for number in range(2)]
+def test_nodes_without_managed_prefixes_get_the_flags_and_show_no_receipt(pods):
+    old = [pods.start(number, A, is_managed=False) for number in range(2)]
     assert run_command(old[0].url, "put", "flags/by-hand", "on", "--wait=all")[0] == 0
     nodes = [*old, pods.start(2, A)]
     wait_for(nodes, A)
@@ -123,14 +123,14 @@ def test_nodes_of_0_13_get_the_flags_and_show_no_receipt(pods, tmp_path_factory)
         client.put("end", "1")
         changes = [*iter(lambda: next(watch).key, "end")]
     assert sorted(filter(None, changes)) == ["flags/beta", "flags/new", "flags/old"]
-    nodes.append(pods.start(3, A, check_out("0.13.0", tmp_path_factory), is_managed=False))
+    nodes.append(pods.start(3, A, is_managed=False))
     wait_for(nodes, B | {"end": "1"})
     wait_until(have_equal_stores(nodes, 3))
     assert run_command(old[0].url, "export")[1].endswith(b'{"end": true, "keys": 3}\n')
 
 
-def test_0_14_and_this_release_read_each_other_s_receipts(pods, tmp_path_factory):
-    release = check_out("0.14.0", tmp_path_factory)
+def test_previous_release_and_this_one_read_each_other_s_receipts(pods, tmp_path_factory):
+    release = check_out(PREVIOUS_RELEASE, tmp_path_factory)
     nodes = [pods.start(0, A, release), pods.start(1, A)]
     for number, flags in ((1, B), (0, A | B)):
         pods.mount(number, flags)
@@ -143,8 +143,8 @@ def test_0_14_and_this_release_read_each_other_s_receipts(pods, tmp_path_factory
         stop(starting)
 
 
-def test_second_upgrade_after_a_rollback_and_an_import_warns_in_each_new_pod(pods, tmp_path_factory):
-    old = pods.start(0, A, check_out("0.13.0", tmp_path_factory), is_managed=False)
+def test_import_while_no_pod_manages_the_keys_warns_in_each_new_pod(pods):
+    old = pods.start(0, A, is_managed=False)
     stop(pods.start(1, B))
     wait_for([old], B)
     assert run_command(old.url, "import", "--prune=flags/", "--wait=0", stdin=json.dumps(A).encode())[0] == 0

@@ -1,4 +1,4 @@
-"""A rollout that changes the cluster's name stalls, beside pods of this release and of earlier ones."""
+"""A rollout that changes the cluster's name stalls, beside pods of this release and of the previous one."""
 
 from contextlib import ExitStack
 
@@ -10,10 +10,12 @@ from tests.support.cluster import cluster, peers_flag
 from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 
-@pytest.mark.parametrize(("version", "old_pods", "uses_tls"), [(None, 1, False), (None, 1, True), ("0.10.0", 2, False)])
+@pytest.mark.parametrize(
+    ("version", "old_pods", "uses_tls"), [(None, 1, False), (None, 1, True), (PREVIOUS_RELEASE, 2, False)]
+)
 def test_only_a_pod_of_the_same_deployment_waits(version, old_pods, uses_tls, tmp_path, tmp_path_factory):
     def start(name, cluster_name, peers):
         addresses = peers_flag([peer.peer_port for peer in peers])
@@ -50,7 +52,7 @@ def test_only_a_pod_of_the_same_deployment_waits(version, old_pods, uses_tls, tm
             wait_until(lambda: restored.get("session") == b"session=ann\n")
 
 
-@pytest.mark.parametrize("version", [None, "0.11.0"])
+@pytest.mark.parametrize("version", [None, PREVIOUS_RELEASE])
 def test_stall_outlasts_the_drain_of_the_old_pod_and_ends_with_the_map(version, tmp_path, tmp_path_factory):
     def start(number, cluster_name, peers, root=ROOT):
         flags = [f"--peer-secret-file={tmp_path}/secret", "--bootstrap-policy=strict", "--wait-for-successor=on"]

@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack
 
+import pytest
 import requests
 
 from tests.support.authority import Authority
@@ -11,14 +12,10 @@ from tests.support.ports import free_ports
 from tests.support.releases import check_out, releases_to_test
 from tests.support.resp import connected
 
-SECURITY = ("open", "secret", "TLS")
-
 
 def pytest_generate_tests(metafunc):
     if "version" in metafunc.fixturenames:
-        cases = [(version, security) for version in releases_to_test(metafunc.config) for security in SECURITY]
-        without_security = [("0.2.0", "secret"), ("0.2.0", "TLS")]
-        metafunc.parametrize(("version", "security"), [case for case in cases if case not in without_security])
+        metafunc.parametrize("version", releases_to_test(metafunc.config))
 
 
 def acks_of_write(node, key):
@@ -26,6 +23,7 @@ def acks_of_write(node, key):
     return response.headers["Gossip-Confirmed"]
 
 
+@pytest.mark.parametrize("security", ["open", "secret", "TLS"])
 def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tmp_path, tmp_path_factory):
     (tmp_path / "secret").write_text("a secret of 25 bytes here")
     authority = Authority(tmp_path / "authority")
@@ -38,9 +36,7 @@ def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tm
     ports, roots = free_ports(3), (ROOT, ROOT, check_out(version, tmp_path_factory))
     with ExitStack() as stack:
         writer, new, old = nodes = [
-            stack.enter_context(
-                RunningNode(peers_flag(ports), *flags, *["--redis-port=0"] * (root == ROOT), root=root, peer_port=port)
-            )
+            stack.enter_context(RunningNode(peers_flag(ports), *flags, "--redis-port=0", root=root, peer_port=port))
             for port, root in zip(ports, roots, strict=True)
         ]
         wait_until(lambda: [acks_of_write(node, "first") for node in nodes] == ["2"] * 3, 60)
@@ -50,7 +46,7 @@ def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tm
             assert {*client.pipeline([("SET", key, "v") for key in keys])} == {"+OK"}
             expected = "".join(f"{key}=v\n" for key in keys).encode()
             assert (old.get(*keys), new.get(*keys)) == (expected, expected)
-        for number in range(20):  # the old node takes these requests for pushes
+        for number in range(20):
             key = f"lock-{number}"
             assert [client.ask("SET", key, "v", "NX") for _ in range(2)] == ["+OK", None]
             assert (old.get(key), new.get(key)) == (f"{key}=v\n".encode(),) * 2

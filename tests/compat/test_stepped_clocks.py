@@ -1,4 +1,4 @@
-"""Pauses and wrong clocks cost a pod no key, also beside earlier releases. Days pass by steps of the clocks."""
+"""Pauses and wrong clocks cost a pod no key, also beside the previous release. Days pass by clock steps."""
 
 import json
 import signal
@@ -12,7 +12,7 @@ from tests.support.cluster import have_equal_stores, peers_flag
 from tests.support.gate import Gate
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 pytestmark = pytest.mark.independent
 
@@ -89,7 +89,7 @@ def delete(node, key):
     assert requests.delete(f"{node.url}/map/{key}", timeout=10).status_code == 204
 
 
-@pytest.mark.parametrize("release", ["new", "0.12.0"])
+@pytest.mark.parametrize("release", ["new", PREVIOUS_RELEASE])
 def test_pod_that_was_paused_over_a_weekend_ends_no_session(pods, release):
     serving, paused = pods.start_pair(release, sessions(DAY) | {"token": {"value": "v"}})
     paused.process.send_signal(signal.SIGSTOP)
@@ -102,11 +102,10 @@ def test_pod_that_was_paused_over_a_weekend_ends_no_session(pods, release):
     paused.process.send_signal(signal.SIGCONT)
     pods.gate.max_bytes = 2**16
     wait_until(lambda: count_sessions(paused) == count_sessions(serving) == 20)
-    if release == "new":  # a pod of 0.12 takes its expired sessions for later deletes, and prevails
-        wait_until(have_equal_stores([serving, paused], 20))
+    wait_until(have_equal_stores([serving, paused], 20))
 
 
-@pytest.mark.parametrize("release", ["new", "0.13.0"])
+@pytest.mark.parametrize("release", ["new", PREVIOUS_RELEASE])
 def test_pod_without_clients_ends_no_session_and_undoes_no_delete(pods, release, tmp_path):
     small, keys = "--max-store-bytes=64000", [f"session-{number}" for number in range(100)]  # the quotas are 62
     managed = seed_flag(tmp_path / "flags.json", "flags/old"), "--managed-prefixes=flags/"
@@ -164,7 +163,7 @@ def test_successor_of_a_stale_pod_keeps_its_new_seeds(pods, tmp_path):
     assert successor.get("flags/new", "deleted") == b"flags/new=on\n"
 
 
-@pytest.mark.parametrize("release", ["new", "0.12.0", "0.11.0"])
+@pytest.mark.parametrize("release", ["new", PREVIOUS_RELEASE])
 def test_peer_whose_clock_was_two_days_ahead_ends_no_session(pods, release):
     pod, peer = pods.start_pair(release, sessions(HOUR) | {"token": {"value": "v"}})
     delete(peer, "token")

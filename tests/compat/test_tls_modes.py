@@ -1,4 +1,4 @@
-"""PEER_TLS_MODE takes three running nodes with a peer secret to TLS and back, pod by pod, also from and to 0.13."""
+"""PEER_TLS_MODE takes three running nodes with a peer secret to TLS and back, pod by pod, also across releases."""
 
 from itertools import count
 
@@ -9,14 +9,14 @@ from tests.support.authority import Authority
 from tests.support.deployment import Deployment
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 ADVICE = "skip no step of PEER_TLS_MODE when you add or remove TLS (docs/operate/security.md#move-to-tls)"
 
 
 @pytest.fixture
 def configuration(tmp_path, tmp_path_factory):
-    """Returns the flags and the code for a step: `plain` or a mode, with `-0.13` for that release."""
+    """Returns the flags and the code for a step: `plain` or a mode, with `-old` for the previous release."""
     authority = Authority(tmp_path)
     authority.issue()
     common = "--bootstrap-policy=strict", "--stop-seconds=8", f"--health-port={free_ports(1)[0]}"
@@ -25,7 +25,7 @@ def configuration(tmp_path, tmp_path_factory):
         mode, _, release = step.partition("-")
         tls = [] if mode == "plain" else authority.flags()
         tls += [f"--peer-tls-mode={mode}"] if mode in ("allowed", "preferred") else []
-        return [*common, *tls], check_out("0.13.0", tmp_path_factory) if release else ROOT
+        return [*common, *tls], check_out(PREVIOUS_RELEASE, tmp_path_factory) if release else ROOT
 
     return configuration
 
@@ -43,10 +43,10 @@ def has_all(node, keys):
 @pytest.mark.parametrize(
     "steps",
     [
-        "plain-0.13 allowed preferred required",
-        "required-0.13 preferred allowed plain",
-        pytest.param("plain allowed preferred required-0.13", marks=pytest.mark.release),
-        pytest.param("required preferred allowed plain-0.13", marks=pytest.mark.release),
+        "plain-old allowed preferred required",
+        "required-old preferred allowed plain",
+        pytest.param("plain allowed preferred required-old", marks=pytest.mark.release),
+        pytest.param("required preferred allowed plain-old", marks=pytest.mark.release),
     ],
 )
 def test_each_write_is_acked_and_at_all_nodes_at_once_in_each_step(configuration, steps):
@@ -73,7 +73,7 @@ def test_each_write_is_acked_and_at_all_nodes_at_once_in_each_step(configuration
     "steps",
     [
         "allowed required",
-        "plain-0.13 preferred",
+        "plain-old preferred",
         pytest.param("required allowed", marks=pytest.mark.release),
         pytest.param("preferred plain", marks=pytest.mark.release),
     ],
@@ -95,7 +95,7 @@ def test_skipped_step_loses_no_key_and_is_logged(configuration, steps):
 
 
 @pytest.mark.parametrize(
-    ("steps", "cause"), [("plain-0.13 required", "it answers without TLS"), ("required plain", "it requires TLS")]
+    ("steps", "cause"), [("plain-old required", "it answers without TLS"), ("required plain", "it requires TLS")]
 )
 def test_rollout_that_skips_both_steps_stalls_and_says_so(configuration, steps, cause):
     (first, root), (flags, _) = map(configuration, steps.split())

@@ -108,6 +108,6 @@ def test_other_parts_of_atomic_print_a_table(part):
     assert rows
 
 
-@pytest.mark.parametrize("name", ["0.11.0", "v0.11.0"])
+@pytest.mark.parametrize("name", ["0.15.0", "v0.15.0"])
 def test_release_is_found_without_a_tag(name, tmp_path):
-    assert '__version__ = "0.11.0"' in (servers.find_code(name, tmp_path) / "gossip" / "__init__.py").read_text()
+    assert '__version__ = "0.15.0"' in (servers.find_code(name, tmp_path) / "gossip" / "__init__.py").read_text()

@@ -143,7 +143,7 @@ PEERS = response(200, b'{"peers": [{"origin": "b2", "name": "shop-2"}], "lastSee
         ("e5", 1, [OWN_STATS, PEERS], ("SEED_FILE", None)),
         ("e5", 1600000000000000, [OWN_STATS, PEERS], ("SEED_FILE", None)),
     ],
-    ids=["own", "peer", "failed peer", "gone", "no reports", "older node", "seed", "seed with an expiry"],
+    ids=["own", "peer", "failed peer", "gone", "no reports", "unnamed peer", "seed", "seed with an expiry"],
 )
 def test_json_names_the_writer_as_far_as_the_node_tells(origin, stamp, reports, expected) -> None:
     entry = {"value": "1", "stamp": stamp, "origin": origin, "expiry": None}

@@ -32,7 +32,7 @@ def fill(node: FakeNode, peers: int) -> None:
         node.peers[1] |= {"syncState": "different", "syncSinceSecs": 13.0}
     if peers == 50:
         node.peers[7] |= {"syncState": "different", "syncSinceSecs": 18.0}
-        node.peers[9] |= {"older": True, "version": "<0.5", "name": ""}
+        node.peers[9] |= {"older": True, "version": "0.15.0", "name": ""}
         node.peers[10] |= {"name": "a-deployment-with-a-long-name-7d9f6c5b8d-x2x9k"}
         node.peers[30] |= {"leaving": True, "syncState": "leaving"}
         node.peers[44] |= {"roundTripMs": None, "address": None, "clockOffsetMs": None}
@@ -102,10 +102,10 @@ def test_current_problems_are_marked_and_past_ones_dated(browser: Browser, node:
 
 
 def test_peer_of_an_older_release_is_marked(browser: Browser, node: FakeNode) -> None:
-    node.peers = [peer(1), peer(2, version="0.5.0", older=True)]
+    node.peers = [peer(1), peer(2, version="0.15.0", older=True)]
     browser.open(node.url)
     browser.wait_for_text("#older-peers", "Mixed releases: 1 peer runs an older release.")
-    assert browser.texts("#peer-rows .release") == ["1.2.3", "older release 0.5.0"]
+    assert browser.texts("#peer-rows .release") == ["1.2.3", "older release 0.15.0"]
 
 
 def test_collection_is_shown_as_json_with_the_pod_that_wrote_it(browser: Browser, node: FakeNode) -> None:

@@ -84,9 +84,8 @@ class World:
     def pick(self):
         return self.rng.choice([*self.nodes.values()])
 
-    def start_node(self, kind=None):
-        """Starts a `Node`, or one of another class, such as that of an earlier release."""
-        node = (kind or Node)(self, Address(f"10.0.0.{next(self._hosts)}", PORT))
+    def start_node(self):
+        node = Node(self, Address(f"10.0.0.{next(self._hosts)}", PORT))
         self.nodes[node.address] = node
         return node
 
@@ -175,7 +174,6 @@ class Node:
         self._scheduler = scheduler = Scheduler(self.store, sync.peers, sync.protocol, sync.blind_deletes, environment)
         self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
         self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)
-        """The responder, under its name in earlier releases, whose simulated nodes run in this world, too."""
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
         self.unfinished = 0

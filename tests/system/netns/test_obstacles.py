@@ -7,7 +7,6 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from threading import Event, Lock
 from typing import NamedTuple
 
@@ -18,9 +17,8 @@ from tests.support.authority import Authority
 from tests.support.commands import COMMAND, doctor_process
 from tests.support.netns.mesh import Mesh, Proxy
 from tests.support.netns.network import PEER_PORT, HostNode, Network
-from tests.support.nodes import ROOT, wait_until
+from tests.support.nodes import wait_until
 from tests.support.programs import is_listening
-from tests.support.releases import check_out
 from tests.support.resp import connected
 
 pytestmark = pytest.mark.independent
@@ -36,7 +34,7 @@ GUEST = 6
 class Deployment:
     """Pods with the settings of the manual's installs. Hosts 0 to 2 are for the old pods, and 3 to 5 for the new."""
 
-    def __init__(self, network, folder, check_out: Callable[[str], Path]) -> None:
+    def __init__(self, network, folder) -> None:
         self.network, self.mesh, self._folder = network, Mesh(network, folder), folder
         (folder / "secret").write_text("0123456789abcdef" * 4)
         self.settings = {
@@ -49,7 +47,6 @@ class Deployment:
         }
         self.pods: dict[int, HostNode] = {}
         self._listed: set[int] = set()
-        self._check_out, self._roots = check_out, {}
         network.dns.run()
 
     def use_tls(self) -> None:
@@ -60,9 +57,6 @@ class Deployment:
     def change_secret(self) -> None:
         (self._folder / "other").write_text("fedcba9876543210" * 4)
         self.settings["PEER_SECRET_FILE"] = str(self._folder / "other")
-
-    def use_release(self, version: str, hosts) -> None:
-        self._roots = dict.fromkeys(hosts, self._check_out(version))
 
     def drop_tls(self) -> None:
         self.settings = {name: value for name, value in self.settings.items() if "TLS" not in name}
@@ -82,7 +76,7 @@ class Deployment:
 
     def start(self, host: int, **settings: str) -> HostNode:
         self.publish(host)
-        self.pods[host] = self.network.node(host, self._environ(host) | settings, self._roots.get(host, ROOT))
+        self.pods[host] = self.network.node(host, self._environ(host) | settings)
         return self.pods[host]
 
     def install(self) -> None:
@@ -106,9 +100,9 @@ class Deployment:
 
 
 @pytest.fixture
-def deployment(tmp_path, tmp_path_factory):
+def deployment(tmp_path):
     with Network(tmp_path, hosts=7) as network:
-        yield Deployment(network, tmp_path, lambda version: check_out(version, tmp_path_factory))
+        yield Deployment(network, tmp_path)
 
 
 def is_ready(pod: HostNode) -> bool:
@@ -156,10 +150,6 @@ def drop_tls_and_close_health_port(deployment: Deployment) -> None:
     deployment.drop_tls()
     for host in OLD:
         deployment.network.drop(host, f"-i eth0 -p tcp --dport {HEALTH_PORT}")
-
-
-def release(version: str, hosts) -> Change:
-    return lambda deployment: deployment.use_release(version, hosts)
 
 
 def limit_of_2_mib(unevictable_mib: int) -> Change:
@@ -224,7 +214,6 @@ OBSTACLES = {
     "new pods closed": Obstacle(closed_port(NEW)),
     "TLS removed": Obstacle(drop_tls_and_close_health_port, "requires TLS", before_install=Deployment.use_tls),
     "limit far too small": Obstacle(limit_of_2_mib(5), TOO_SMALL, diagnoses=1),
-    "limit far too small beside 0.9": Obstacle(limit_of_2_mib(5), TOO_SMALL, None, release("0.9.0", OLD), diagnoses=1),
     "limit a little too small": Obstacle(limit_of_2_mib(3), TOO_SMALL, diagnoses=1),
     "hook with too small a limit": Obstacle(both(limit_of_2_mib(3), hook), TOO_SMALL, diagnoses=1),
     "hook with another secret": Obstacle(both(Deployment.change_secret, hook), SIGNATURE),
@@ -274,14 +263,6 @@ def test_rollout_keeps_the_map(deployment, obstacle):
     for old in OLD:
         deployment.pods[old].process.wait(60)
     assert [sessions_at(deployment.pods[host]) for host in NEW] == [SESSIONS] * 3
-
-
-@pytest.mark.release
-def test_pod_beside_another_application_of_0_9_names_both_causes(deployment):
-    deployment.use_release("0.9.0", [GUEST])
-    other_application()(deployment)
-    new = deployment.start(NEW[0])
-    wait_until(lambda: "correct the Service's selector; otherwise, compare PEER_SECRET_FILE" in new.log, what="both")
 
 
 def test_pods_that_a_policy_separates_have_no_majority_and_name_the_remedy(deployment):

@@ -4,8 +4,7 @@ import pytest
 
 from tests.support.commands import COMMAND, doctor_process
 from tests.support.netns.network import DOMAIN, PEER_PORT
-from tests.support.nodes import ROOT, wait_until
-from tests.support.releases import check_out
+from tests.support.nodes import wait_until
 
 READY = f"ready.{DOMAIN}"
 
@@ -21,9 +20,9 @@ def publish(network, *hosts, ready):
     network.dns.hosts(*network.records(*hosts), *(f"{network.address(host)} {READY}" for host in ready))
 
 
-def start_old_pods(network, settings, root=ROOT):
+def start_old_pods(network, settings):
     network.dns.run("log-queries", hosts=network.records(0, 1))
-    old = [network.node(host, settings(host), root) for host in (0, 1)]
+    old = [network.node(host, settings(host)) for host in (0, 1)]
     wait_until(lambda: all(node.is_ready() for node in old), what="a cluster")
     assert old[0].put_everywhere("session", b"ann") == 1
     publish(network, 0, 1, 2, ready=[0, 1])
@@ -40,7 +39,7 @@ def doctor(network, settings, host):
     [("ipv4", "drops"), pytest.param("ipv4", "rejects", marks=pytest.mark.release), ("ipv6", "drops")],
     indirect=["network"],
 )
-def test_rollout_stalls_until_the_port_is_open_again(network, settings, policy, tmp_path_factory):
+def test_rollout_stalls_until_the_port_is_open_again(network, settings, policy):
     def apply_policy(*rules):
         for host in range(3):
             if policy == "rejects" and rules:
@@ -48,7 +47,7 @@ def test_rollout_stalls_until_the_port_is_open_again(network, settings, policy, 
             else:
                 network.drop(host, *rules, ipv6=":" in network.address(0))
 
-    start_old_pods(network, settings, check_out("0.13.0", tmp_path_factory))
+    start_old_pods(network, settings)
     apply_policy(f"-i eth0 -p tcp --dport {PEER_PORT}")
     new = network.node(2, settings(2))
     reason = f"the pod at {network.address(0)}, which Kubernetes lists as ready, but which gives no answer"

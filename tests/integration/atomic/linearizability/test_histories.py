@@ -16,7 +16,7 @@ from tests.integration.atomic.linearizability.verdict import assert_all_pass
 from tests.integration.atomic.linearizability.workloads import plan
 from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 
 pytestmark = pytest.mark.alone
 
@@ -42,7 +42,7 @@ def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
     assert_all_pass(histories, check)
 
 
-@pytest.mark.parametrize("version", ["this", pytest.param("0.8.0", marks=pytest.mark.release)])
+@pytest.mark.parametrize("version", ["this", pytest.param(PREVIOUS_RELEASE, marks=pytest.mark.release)])
 def test_histories_are_linearizable_through_a_rollout(is_full_run, version, tmp_path_factory):
     histories: dict[int, History] = {}
     root = ROOT if version == "this" else check_out(version, tmp_path_factory)

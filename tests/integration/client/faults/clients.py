@@ -64,9 +64,9 @@ class Awaited:
 
 
 @contextmanager
-def connect(kind, node, timeout=60, package=gossip.client, **options):
+def connect(kind, node, timeout=60, **options):
     """Yields a client of the class `kind`, with blocking methods."""
-    client = getattr(package, kind)(node.url, timeout, **options)
+    client = getattr(gossip.client, kind)(node.url, timeout, **options)
     with Awaited(client) if kind == "AsyncClient" else client as entered:
         yield entered
 
@@ -85,7 +85,7 @@ def outcome(call, *arguments):
     try:
         return call(*arguments)
     except Exception as error:
-        name = type(error).__name__  # each release has its own classes
+        name = type(error).__name__
         if name == "NotConfirmed":
             return name, getattr(error, "result", error.value)
         if name == "RequestRefused":

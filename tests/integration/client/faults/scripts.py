@@ -191,9 +191,7 @@ def subscribe_through_gap(scene):
     client = getattr(scene.client, "target", scene.client)
 
     def on_gap():
-        # A task, because earlier clients await no callback.
-        publication = client.publish(scene.prefix, "after the gap")
-        return publication and asyncio.create_task(publication)
+        return client.publish(scene.prefix, "after the gap")
 
     with scene.client.subscribe(scene.prefix, FLOOD, on_gap=on_gap) as messages:
         scene.end_fault()

@@ -1,29 +1,15 @@
-"""Runs each cell of `table.py` with both clients against three real nodes; with `--full`, also with earlier clients."""
+"""Runs each cell of `table.py` with both clients against three real nodes."""
 
 from contextlib import ExitStack, suppress
 
 import pytest
 
-import gossip.client
 from gossip.client import AsyncClient, Client
 from tests.integration.client.faults.clients import KINDS, connect
 from tests.integration.client.faults.situations import FAULTS, INITIAL, SMALL_MAP, Scene, SharedFault, play_all
 from tests.integration.client.faults.table import ROWS, SHORT_SECONDS
 from tests.support.deployment import Deployment
 from tests.support.nodes import wait_until
-from tests.support.releases import check_out, import_client
-
-WRONG_IN_0_8 = {
-    "restart": {"get_or_compute"},
-    "hung_peer": {"put", "put_many", "delete", "add", "renew"},
-    "shared_node": {"put", "put_many", "delete", "add", "renew"},
-    "full_map": {"get_or_compute"},
-    "cancel": {"watch", "subscribe"},
-    "large_input": {"get_or_compute"},
-    "slow_reader": {"follow"},
-}
-WRONG = {"0.8.0": WRONG_IN_0_8, "0.9.0": WRONG_IN_0_8 | {"slow_reader": {"follow", "subscribe"}}}
-"""The cells that earlier clients get wrong. They agree with all others, so what worked with them still works."""
 
 
 @pytest.fixture(scope="module")
@@ -53,7 +39,7 @@ def wrong_map(cell, scene, readers):
     return [scene.stored(reader) for reader in readers]
 
 
-def wrong_cells(pods, situation, package, version):
+def wrong_cells(pods, situation):
     """Runs a column of the table. Returns what went wrong, by (method, kind of client)."""
     kinds = ["AsyncClient"] if situation == "cancel" else KINDS
     cells = {(method, kind): row.cell(situation) for method, row in ROWS.items() for kind in kinds}
@@ -62,8 +48,8 @@ def wrong_cells(pods, situation, package, version):
         readers = [stack.enter_context(Client(node.url, 60)) for node in pods.nodes]
         for method, kind in cells:
             options = {"retry_for": 120} if situation == "retry_for" else {}
-            client = connect(kind, pods.nodes[0], SHORT_SECONDS if situation == "timeout" else 60, package, **options)
-            prefix = f"{version}/{situation}/{method}/{kind}/"
+            client = connect(kind, pods.nodes[0], SHORT_SECONDS if situation == "timeout" else 60, **options)
+            prefix = f"{situation}/{method}/{kind}/"
             scenes[method, kind] = Scene(stack.enter_context(client), readers[1], prefix, fault)
         play_all({scenes[name]: cell.script for name, cell in cells.items()})
         for name, cell in cells.items():
@@ -86,13 +72,5 @@ def test_each_public_method_has_a_row(kind):
 
 @pytest.mark.parametrize("situation", FAULTS)
 def test_each_method(pods, situation):
-    wrong = wrong_cells(pods, situation, gossip.client, "this")
+    wrong = wrong_cells(pods, situation)
     assert not wrong, format_cells(wrong)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize("situation", [situation for situation in FAULTS if situation != "retry_for"])
-@pytest.mark.parametrize("version", WRONG)
-def test_earlier_client_differs_only_where_it_was_wrong(pods, situation, version, tmp_path_factory):
-    wrong = wrong_cells(pods, situation, import_client(check_out(version, tmp_path_factory)), version)
-    assert {method for method, _ in wrong} == WRONG[version].get(situation, set()), format_cells(wrong)
