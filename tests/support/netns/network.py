@@ -19,7 +19,7 @@ import pytest
 import requests
 
 from tests.support.dns_server import Dnsmasq, dnsmasq_or_skip
-from tests.support.nodes import ROOT, RunningNode, wait_until
+from tests.support.nodes import RunningNode, wait_until
 
 DOMAIN = "cluster.test"
 NAME = f"gossip.{DOMAIN}"
@@ -86,9 +86,7 @@ class HostNode(RunningNode):
     Requests to it use that host's loopback.
     """
 
-    def __init__(
-        self, network: "Network", host: int, environ: dict[str, str], root: Path, python_flags: Sequence[str]
-    ) -> None:
+    def __init__(self, network: "Network", host: int, environ: dict[str, str], python_flags: Sequence[str]) -> None:
         self.network = network
         self.host = host
         super().__init__(
@@ -96,7 +94,6 @@ class HostNode(RunningNode):
             prefix=network.command_prefix(host),
             client_port=80,
             peer_port=PEER_PORT,
-            root=root,
             python_flags=python_flags,
         )
 
@@ -209,12 +206,10 @@ class Network:
         """Returns the lines for the DNS server's hosts file that make the Service name resolve to `hosts`."""
         return [f"{self.address(host)} {NAME}" for host in hosts]
 
-    def node(
-        self, host: int, environ: dict[str, str] | None = None, root: Path = ROOT, python_flags: Sequence[str] = ()
-    ) -> HostNode:
-        """Starts a node on a host, with the code in `root`. The node is killed when the network is torn down."""
+    def node(self, host: int, environ: dict[str, str] | None = None, python_flags: Sequence[str] = ()) -> HostNode:
+        """Starts a node on a host. The node is killed when the network is torn down."""
         settings = {"SERVICE_DNS_NAME": "gossip", "GOSSIP_INTERVAL": "0.2", **(environ or {})}
-        node = HostNode(self, host, settings, root, python_flags)
+        node = HostNode(self, host, settings, python_flags)
         self._cleanup.callback(node.kill)
         return node
 
