@@ -25,6 +25,7 @@ from gossip.config.settings import (
     SettingError,
     Settings,
     add_flags,
+    explain_pod_defaults,
     load_settings,
 )
 from gossip.container.allocator import configure_allocator
@@ -251,6 +252,8 @@ def _announce(node: Node, settings: Settings) -> None:
     for source, values in settings.by_source().items():
         write = log.debug if source == DEFAULTS else log.info
         write("settings", extra={"from": source, **values})
+    if settings.is_in_pod or settings.service_dns_name:
+        log.info("rollouts", extra=explain_pod_defaults(settings))
     if settings.ignored:
         log.info("environment variables ignored, because Kubernetes made them from Services", extra=settings.ignored)
     for warning in node.ports.status.setting_warnings:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from gossip.config.settings import SERVICE_LINK, SETTINGS, Settings
-from gossip.parsing.address import is_reachable
+from gossip.parsing.address import is_ip, is_loopback, is_reachable
 from gossip.parsing.spelling import fold, most_similar
 
 USE_TOKEN_FILE = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"  # noqa: S105
@@ -173,8 +173,10 @@ def _find_ignored_passwords(settings: Settings, environ: Mapping[str, str]) -> l
 
 def open_peer_port_warning(settings: Settings) -> str:
     """Returns a warning that says who can use the peer port without a secret or certificate; empty if the port requires
-    one, or listens only on loopback."""
+    one, or no other machine can use it."""
     if settings.authenticates_peers or not is_reachable(settings.peer_host):
+        return ""
+    if settings.checks_admission and not (settings.service_dns_name or _lists_other_machine(settings)):
         return ""
     advice = "set PEER_SECRET_FILE on all nodes"
     if settings.peer_secret_file:
@@ -182,6 +184,10 @@ def open_peer_port_warning(settings: Settings) -> str:
     if settings.checks_admission:
         return f"the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); {advice}"
     return f"anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); {advice}"
+
+
+def _lists_other_machine(settings: Settings) -> bool:
+    return not all(host == "localhost" or (is_ip(host) and is_loopback(host)) for host, _ in settings.peers)
 
 
 def _tls_mode_warning(settings: Settings) -> str:

@@ -11,7 +11,7 @@ import ipaddress
 import re
 import socket
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from importlib.util import find_spec
 from itertools import combinations
 from typing import Any, NamedTuple
@@ -317,6 +317,8 @@ class Settings:
     """The source of each setting's value ("flags", "environment" or "defaults"), by field name."""
     ignored: Mapping[str, str]
     """Environment variables, with their values, that were ignored because they are Kubernetes service links."""
+    is_in_pod: bool
+    """Whether the node runs in a Kubernetes pod."""
 
     # fmt: off
     # Loopback, because the map has no access control without CLIENT_TOKEN_FILE.
@@ -347,7 +349,7 @@ class Settings:
         "File of secrets that authenticate peers, one per line: the node signs with the first and accepts all")
     peer_secret_mode: str = _setting("required", _SECRET_MODE,
         "Whether peers must sign their messages; use permissive while a running cluster gets its first secret")
-    peer_admission: str = _setting("any", _ADMISSION,
+    peer_admission: str = _setting("discovered", _ADMISSION,
         "Which nodes may replicate with this node without a secret or TLS")
     peer_tls_cert: str = _setting("", _FILE, "This node's certificate in PEM, for mutual TLS between peers")
     peer_tls_key: str = _setting("", _FILE, "Private key of PEER_TLS_CERT in PEM")
@@ -365,7 +367,8 @@ class Settings:
     my_pod_name: str = _setting("", _NAME, "Name of this node in statistics and on the status page")
     my_pod_ip: str = _setting("", _IP, "This node's own IP address, which it advertises to peers and does not call")
     bootstrap_policy: str = _setting("best-effort", _BOOTSTRAP_POLICY,
-        "Whether a new node that can't copy the map starts empty (best-effort) or stays unready (strict)")
+        "Whether a new node that can't copy the map starts empty (best-effort) or stays unready (strict); in a pod "
+        "with SERVICE_DNS_NAME, the default is strict")
     cluster_name: str = _setting("", _VERBATIM_NAME, "Name of the cluster; nodes replicate only within their cluster")
     # An idle sync costs less than 1 kB, so the interval can be short.
     gossip_interval: float = _setting("1.0", _duration_type(0.01, 3600),
@@ -409,7 +412,8 @@ class Settings:
     stop_seconds: float = _setting("25", _duration_type(1, MAX_STOP_SECONDS),
         "Timeout of the graceful shutdown, in which the node hands its entries over to a peer")
     wait_for_successor: bool = _setting("off", _ON_OR_OFF,
-        "Whether the last node that stops waits up to STOP_SECONDS for a new node to take the map over")
+        "Whether the last node that stops waits up to STOP_SECONDS for a new node to take the map over; in a pod "
+        "with SERVICE_DNS_NAME, the default is on")
     # The node needs little, and the usual 8 MiB would add up over hundreds of threads.
     thread_stack_bytes: int = _setting(str(256 * 1024), _size_type(128 * 1024, 64 * _MIB), "Stack size of each thread")
     log_level: str = _setting("info", _LEVEL, "Minimum level of logged events")
@@ -445,6 +449,20 @@ class Settings:
         return self.bootstrap_policy == "strict"
 
     @property
+    def has_pod_defaults(self) -> bool:
+        """Whether `POD_DEFAULTS` apply."""
+        return self.is_in_pod and bool(self.service_dns_name)
+
+    @property
+    def may_be_first_unlisted(self) -> bool:
+        """Whether a strict node turns best-effort if its Service lists no pod at its start.
+
+        A Service without `publishNotReadyAddresses` lists the first pod only once that is ready. Whoever sets the
+        policy or a ready Service has a Service that lists all pods, so an empty one is a fault.
+        """
+        return self.is_strict and not (self.ready_dns_name or "bootstrap_policy" in self.explicit)
+
+    @property
     def calls_with_tls(self) -> bool:
         """Whether this node's own requests to peers use TLS."""
         return bool(self.peer_tls_cert) and self.peer_tls_mode != "allowed"
@@ -463,6 +481,15 @@ class Settings:
     def checks_admission(self) -> bool:
         """Whether a peer without a signature or a certificate is accepted only if discovery lists it."""
         return self.peer_admission == "discovered" and not self.authenticates_peers
+
+    @property
+    def admits_loopback(self) -> bool:
+        """Whether the default admission also accepts any node on this machine, which could use the client port anyway.
+
+        That doesn't hold with a token. And in a pod or container, a proxy may bring strangers in over loopback.
+        """
+        is_laptop = not (self.is_in_pod or self.service_dns_name)
+        return is_laptop and not self.client_token_file and "peer_admission" not in self.explicit
 
     @property
     def scripts_refusal(self) -> str:
@@ -500,6 +527,9 @@ class Settings:
 
 
 SETTINGS = tuple(Setting(field.name, *field.metadata["setting"]) for field in fields(Settings) if field.metadata)
+
+POD_DEFAULTS = {"bootstrap_policy": "strict", "wait_for_successor": True}
+"""The defaults in a pod with a Service, by field name. Kubernetes replaces such pods, so the map must outlast each."""
 
 TOPICS = {
     "client_host": "clients",
@@ -589,12 +619,28 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     values["my_pod_name"] = values["my_pod_name"] or socket.gethostname()
     values["my_pod_ip"] = values["my_pod_ip"] or pod_ip(socket.gethostname())
     values["cluster_name"] = values["cluster_name"] or values["service_dns_name"] or "gossipcar"
-    settings = Settings(**values, sources=sources, ignored=ignored)
+    # The kubelet sets this variable in each container, even with `enableServiceLinks: false`.
+    settings = Settings(**values, sources=sources, ignored=ignored, is_in_pod="KUBERNETES_SERVICE_HOST" in environ)
+    if settings.has_pod_defaults:
+        defaults: dict[str, Any] = {name: value for name, value in POD_DEFAULTS.items() if sources[name] == DEFAULTS}
+        settings = replace(settings, **defaults)
     _check_limits(settings)
     _check_eviction(settings)
     _check_ports(settings)
     _check_services(settings)
     return settings
+
+
+def explain_pod_defaults(settings: Settings) -> dict[str, str]:
+    """Returns the value in force and its reason for each setting of `POD_DEFAULTS`, by the setting's name."""
+    explained = {}
+    for name in POD_DEFAULTS:
+        if name in settings.explicit:
+            reason = f"from the {settings.sources[name]}"
+        else:
+            reason = f"the default {'in' if settings.has_pod_defaults else 'outside'} a pod with SERVICE_DNS_NAME"
+        explained[name.upper()] = f"{_format_value(getattr(settings, name))}, {reason}"
+    return explained
 
 
 def _first_line(text: str) -> str:

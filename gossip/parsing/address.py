@@ -56,6 +56,11 @@ def is_ip(host: str) -> bool:
     return True
 
 
+def is_loopback(ip: str) -> bool:
+    """Returns whether an IP address, as sockets write it, is a loopback address. Fast enough for each request."""
+    return ip.startswith("127.") or ip == "::1"
+
+
 def is_reachable(hosts: Sequence[str]) -> bool:
     """Returns whether other machines can reach a port that listens on `hosts`: whether any host is not loopback."""
     return not all(ipaddress.ip_address(host).is_loopback for host in hosts)

@@ -24,7 +24,7 @@ from gossip.cli.doctor.ready_list import ReadyListCheck
 from gossip.cli.doctor.reports import check_atomic_commands, check_faults, check_refusals
 from gossip.client import GossipcarError, RequestRefused
 from gossip.config.setting_warnings import find_setting_warnings
-from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, load_settings
+from gossip.config.settings import SETTINGS, SettingError, Settings, add_flags, explain_pod_defaults, load_settings
 from gossip.config.shared_settings import shared_values, shared_values_in
 from gossip.container.memory_limit import MemoryLimit
 from gossip.frontends.limits import files_needed, max_client_connections
@@ -134,6 +134,7 @@ def _check_from_outside(url: str, token: str | None, if_unchecked: Callable[[str
 
 def _check_beside(settings: Settings) -> Iterator[Finding]:
     yield check_settings(settings)
+    yield from (ok(name, text) for name, text in explain_pod_defaults(settings).items())
     yield check_python(settings)
     yield check_open_files(settings)
     yield check_threads(settings)

@@ -46,7 +46,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from gossip.bounded import BoundedDict
-from gossip.parsing.address import Address
+from gossip.parsing.address import Address, is_loopback
 from gossip.sync.peers import health
 from gossip.sync.peers.member import DNS_LAG_SECONDS, Member
 from gossip.sync.peers.membership_view import MembershipView
@@ -88,17 +88,13 @@ MAX_ANNOUNCED_PEERS = 100
 """Limit on the number of peers that a new node contacts to announce itself. The other peers learn of the node through
 discovery."""
 
-_LOOPBACK = ("127.", "::1")
-"""Prefixes of loopback addresses. A loopback source doesn't identify the sender of a message: nodes on one machine
-differ only by port, and a service mesh's proxy replaces the source address."""
-
 log = logging.getLogger("gossipcar.gossip")
 
 
 def _hides_sender(host: str) -> bool:
     """Returns whether the source IP address of a message is empty or loopback, and so doesn't tell where the sender
-    listens."""
-    return not host or host.startswith(_LOOPBACK)
+    listens: nodes on one machine differ only by port, and a service mesh's proxy replaces the source address."""
+    return not host or is_loopback(host)
 
 
 class Membership:

@@ -84,12 +84,20 @@ def test_open_peer_port_without_secret_is_warned_about(host, is_open):
         "anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); "
         "set PEER_SECRET_FILE on all nodes"
     )
-    assert warnings(PEER_HOST=host) == [warning] * is_open
-    assert warnings(PEER_HOST=host, PEER_SECRET_FILE="secrets") == []
+    assert warnings(PEER_HOST=host, PEER_ADMISSION="any") == [warning] * is_open
+    assert warnings(PEER_HOST=host, PEER_ADMISSION="any", PEER_SECRET_FILE="secrets") == []
+
+
+@pytest.mark.parametrize(
+    ("environ", "count"),
+    [({}, 0), ({"PEERS": "localhost:7001,127.0.0.1,[::1]"}, 0), ({"PEERS": "db"}, 1), ({"SERVICE_DNS_NAME": "a"}, 1)],
+)
+def test_default_admission_is_warned_about_only_if_it_trusts_another_machine(environ, count):
+    assert len(warnings(**environ)) == count
 
 
 def test_permissive_port_is_open_and_the_warning_names_admission():
-    environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "PEER_ADMISSION": "discovered"}
+    environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "SERVICE_DNS_NAME": "peers"}
     assert warnings(**environ) == [
         "the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); "
         "set PEER_SECRET_MODE=required once all nodes have the secret"
@@ -133,7 +141,7 @@ def test_tls_mode_without_a_certificate_is_warned_about(mode):
 
 @pytest.mark.parametrize(("mode", "is_open"), [("allowed", True), ("preferred", True), ("required", False)])
 def test_peer_port_is_open_until_tls_is_required(mode, is_open):
-    found = warnings(PEER_TLS_CERT="tls.crt", PEER_TLS_MODE=mode)
+    found = warnings(PEER_TLS_CERT="tls.crt", PEER_TLS_MODE=mode, PEER_ADMISSION="any")
     assert any(text.startswith("anyone who can connect to the peer port") for text in found) is is_open
 
 

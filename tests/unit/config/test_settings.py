@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gossip.config.settings import SETTINGS, SettingError, add_flags, load_settings
+from gossip.config.settings import SETTINGS, SettingError, add_flags, explain_pod_defaults, load_settings
 from gossip.parsing.address import Address
 
 MIB, GIB = 2**20, 2**30
@@ -388,3 +388,31 @@ def test_cache_prefixes_exclude_allkeys_lru() -> None:
         "EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, which protects the other keys from eviction: "
         "remove EVICTION_POLICY"
     )
+
+
+POD, SERVICE = {"KUBERNETES_SERVICE_HOST": "10.96.0.1"}, {"SERVICE_DNS_NAME": "peers"}
+
+
+@pytest.mark.parametrize(
+    ("environ", "policy", "waits"),
+    [
+        (POD | SERVICE, "strict, the default in a pod with", "on, the default in a pod with"),
+        (POD, "best-effort, the default outside a pod with", "off, the default outside a pod with"),
+        (SERVICE, "best-effort, the default outside a pod with", "off, the default outside a pod with"),
+        (POD | SERVICE | {"BOOTSTRAP_POLICY": "best-effort"}, "best-effort, from the environment", "on, the default"),
+        (POD | SERVICE | {"WAIT_FOR_SUCCESSOR": "off"}, "strict, the default", "off, from the environment"),
+    ],
+)
+def test_pod_with_a_service_keeps_the_map_unless_its_settings_say_otherwise(environ, policy, waits) -> None:
+    explained = explain_pod_defaults(load_settings({}, environ))
+    assert (explained["BOOTSTRAP_POLICY"][: len(policy)], explained["WAIT_FOR_SUCCESSOR"][: len(waits)]) == (
+        policy,
+        waits,
+    )
+
+
+@pytest.mark.parametrize(
+    "environ", [{}, {"PEERS": "db"}, POD, SERVICE, {"PEER_ADMISSION": "discovered"}, {"CLIENT_TOKEN_FILE": "tokens"}]
+)
+def test_loopback_is_admitted_only_where_it_opens_nothing_new(environ) -> None:
+    assert load_settings({}, environ).admits_loopback is (environ in ({}, {"PEERS": "db"}))

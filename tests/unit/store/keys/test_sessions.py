@@ -1,7 +1,5 @@
 """Which keys are named like sessions."""
 
-import pytest
-
 from gossip.store.keys.sessions import is_session_key
 
 SESSIONS = [
