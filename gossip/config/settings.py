@@ -326,7 +326,7 @@ class Settings:
         "Bind addresses of the HTTP, Redis and memcached ports")
     client_port: int = _setting("80", _PORT, "Port of the HTTP API")
     memcached_port: int | None = _setting("", _OPTIONAL_PORT, "Port for the memcached protocol, usually 11211")
-    memcached_wait: str = _setting("0", _PEER_COUNT,
+    memcached_wait: str = _setting("all", _PEER_COUNT,
         "Number of peers that must ack a write on the memcached port before its reply")
     redis_port: int | None = _setting("", _OPTIONAL_PORT, "Port for the Redis protocol, usually 6379")
     redis_wait: str = _setting("all", _PEER_COUNT,

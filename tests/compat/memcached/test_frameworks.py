@@ -16,7 +16,7 @@ class PodsWithApplications(Pods):
     """Two nodes, with one application of each framework beside each node."""
 
     def __init__(self, stack: ExitStack, folder: Path) -> None:
-        super().__init__("--memcached-port", "--memcached-wait=all")
+        super().__init__("--memcached-port")
         stack.callback(self.kill)
         self.urls = {
             framework: [stack.enter_context(application(framework, node, folder)) for node in self.nodes]

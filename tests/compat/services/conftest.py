@@ -15,7 +15,7 @@ def backend(request: pytest.FixtureRequest) -> Iterator[Backend]:
         with redis_server() as redis_port, memcached_server() as memcached_port:
             yield Backend([redis_port] * 3, [memcached_port] * 3, [])
         return
-    with Deployment("--cache-prefixes=cache:", "--memcached-port=0", "--memcached-wait=all") as deployment:
+    with Deployment("--cache-prefixes=cache:", "--memcached-port=0") as deployment:
         nodes = deployment.nodes
         yield Backend([node.redis_port for node in nodes], [node.memcached_port for node in nodes], nodes)
         assert [node.log for node in nodes if "Traceback" in node.log] == []

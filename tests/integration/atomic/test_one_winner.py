@@ -30,7 +30,7 @@ class Pod:
 @pytest.fixture(scope="module")
 def pods():
     with (
-        cluster([["--memcached-port=0", "--memcached-wait=all"]] * 3, fast_gossip=False) as nodes,
+        cluster([["--memcached-port=0"]] * 3, fast_gossip=False) as nodes,
         ExitStack() as stack,
     ):
         yield [Pod(node, stack) for node in nodes]

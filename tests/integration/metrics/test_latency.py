@@ -16,7 +16,7 @@ from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import encode
 
 HOLD_SECONDS = 0.1
-FLAGS = ["--redis-port=0", "--memcached-port=0", "--memcached-wait=all"]
+FLAGS = ["--redis-port=0", "--memcached-port=0"]
 
 
 def http(line: str, *headers: str) -> bytes:

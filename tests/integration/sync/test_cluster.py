@@ -116,7 +116,7 @@ def test_paused_peer_does_not_stop_replication_and_catches_up() -> None:
 
 
 def test_flush_of_a_memcached_client_is_complete_everywhere_when_it_is_answered() -> None:
-    with cluster([["--memcached-port=0", "--memcached-wait=all"]] * 2) as nodes:
+    with cluster([["--memcached-port=0"]] * 2) as nodes:
         here, there = [socket.create_connection(("127.0.0.1", node.memcached_port), timeout=10) for node in nodes]
         with here, there:
             for _ in range(10):

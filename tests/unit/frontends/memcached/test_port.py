@@ -36,14 +36,14 @@ def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
 
 
 def test_write_of_a_node_without_peers_does_not_wait() -> None:
-    api = Api(MEMCACHED_PORT="0", MEMCACHED_WAIT="all")
+    api = Api(MEMCACHED_PORT="0")
     with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     assert api.waits == []
 
 
 def test_write_that_too_few_peers_have_is_stored_and_logged() -> None:
-    api = Api(confirmed=(1, False), peers=[Address("10.0.0.2", 46747)], MEMCACHED_PORT="0", MEMCACHED_WAIT="all")
+    api = Api(confirmed=(1, False), peers=[Address("10.0.0.2", 46747)], MEMCACHED_PORT="0")
     with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     assert api.services.faults.counts == {"write not confirmed in time": 1}
