@@ -8,6 +8,7 @@
   Latencies are those of the two healthy nodes' clients; errors are those of all clients.
 - counters: 200 `INCR`/s in total for one key, over 3 and 8 nodes, with and without atomic counters.
 - hashes: one client writes or reads one field of a hash, by the number of fields.
+- memcached: one client's commands at one of three nodes, with the default `MEMCACHED_WAIT=all` and with 0.
 - sorted-sets: the CPU, the memory and the delay of other clients, compared with the same work on a hash.
 
 The parts slow-pod and counters are open loops: requests arrive at random times, and a slow reply delays no later
@@ -229,12 +230,41 @@ def measure_hashes(runs: int, seconds: float) -> None:
         print_cells(label, f"{field_count:,}", *figure_cells(figures))
 
 
+def measure_memcached(runs: int, seconds: float) -> None:
+    """Prints the latency and the CPU of memcached commands that don't wait, and that wait for all pods."""
+    commands = {
+        "`get`": workloads.memcached_get(),
+        "`set`": workloads.memcached_set(),
+        "`set` of 100 kB": workloads.memcached_set_large(100_000),
+        "`set` of 1 MB": workloads.memcached_set_large(1_000_000),
+        f"{workloads.BATCH} `set` in a pipeline": workloads.memcached_set_pipeline(),
+        f"{workloads.BATCH} `set` with `noreply`": workloads.memcached_set_pipeline(noreply=True),
+        "`touch`": workloads.memcached_touch(),
+        "`add`": workloads.memcached_add(),
+        "`incr`": workloads.memcached_incr(b"hits"),
+        "`delete`": workloads.memcached_delete(),  # last, because the others need the keys
+    }
+    print_table_head(["command"], ["wait 0: median, ms", "CPU, µs", "wait all: median, ms", "CPU, µs"])
+    with (
+        servers.cluster(NODES, "--memcached-port=0", "--memcached-wait=0") as local,
+        servers.cluster(NODES, "--memcached-port=0") as waiting,
+    ):
+        for cluster in (local, waiting):
+            cluster.nodes[0].put("hits", b"0")
+        for label, workload in commands.items():
+            results = measure_interleaved([(local, workload), (waiting, workload)], Load(), runs, seconds)
+            print_cells(
+                label, *(cell for each in results for cell in (f"{each.median_ms:.2f}", f"{each.cpu_micros:,.0f}"))
+            )
+
+
 PARTS = {
     "uncontended": measure_uncontended,
     "hot-key": measure_hot_key,
     "slow-pod": measure_slow_pod,
     "counters": measure_counters,
     "hashes": measure_hashes,
+    "memcached": measure_memcached,
     "sorted-sets": measure_sorted_sets,
 }
 

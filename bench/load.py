@@ -28,7 +28,7 @@ class Workload(NamedTuple):
     """An endless stream of requests of one kind, with the check for their replies."""
 
     protocol: str
-    """Selects the server's port: `http` or `redis`."""
+    """Selects the server's port: `http`, `redis` or `memcached`."""
     requests: Iterator[bytes]
     is_complete: Callable[[bytes], bool]
     """Returns whether the bytes received so far are a whole reply. Raises `BadReply` if they are a wrong reply."""

@@ -66,6 +66,7 @@ class Cluster(Service):
         ports = {
             "http": [node.client_port for node in nodes],
             "redis": [node.redis_port for node in nodes],
+            "memcached": [node.memcached_port for node in nodes],
         }
         super().__init__([node.process.pid for node in nodes], ports)
         self.nodes = nodes

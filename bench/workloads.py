@@ -251,8 +251,73 @@ def redis_release_lock() -> Workload:
     return Workload("redis", itertools.cycle(requests), check, is_write=True, deletable_keys=KEY_COUNT)
 
 
+def _memcached_store(command: bytes, key: bytes, value: bytes, option: bytes = b"") -> bytes:
+    return b"%b %b 0 %d %d%b\r\n%b\r\n" % (command, key, TTL_SECONDS, len(value), option, value)
+
+
+_STORED = b"STORED\r\n"
+
+
+def memcached_get() -> Workload:
+    """Returns memcached's `get`. A miss is a failure."""
+    length = len(b"VALUE %b 0 %d\r\n\r\nEND\r\n" % (ITEMS[0][0], VALUE_BYTES)) + VALUE_BYTES
+    return Workload(
+        "memcached", itertools.cycle(b"get %b\r\n" % key for key, _ in ITEMS), fixed_reply(b"VALUE", length)
+    )
+
+
+def memcached_set() -> Workload:
+    """Returns memcached's `set`."""
+    requests = [_memcached_store(b"set", key, value) for key, value in ITEMS]
+    return Workload("memcached", itertools.cycle(requests), fixed_reply(_STORED), is_write=True)
+
+
+def memcached_set_large(size: int) -> Workload:
+    """Returns memcached's `set` of ten keys in turn, with `size` random bytes each."""
+    requests = [_memcached_store(b"set", b"page:%d" % number, _random.randbytes(size)) for number in range(10)]
+    return Workload("memcached", itertools.cycle(requests), fixed_reply(_STORED), is_write=True)
+
+
+def memcached_set_pipeline(noreply: bool = False) -> Workload:
+    """Returns pipelines of `BATCH` `set` commands and a no-op. A pipeline counts as one request."""
+    option, replies = (b" noreply", b"") if noreply else (b"", _STORED * BATCH)
+    requests = [b"".join(_memcached_store(b"set", *item, option) for item in batch) + b"mn\r\n" for batch in _batches()]
+    return Workload("memcached", itertools.cycle(requests), fixed_reply(replies + b"MN\r\n"), is_write=True)
+
+
+def memcached_add() -> Workload:
+    """Returns memcached's `add` of new keys. Not winning a key is a failure."""
+    requests = (_memcached_store(b"add", b"job:%012d" % number, b"1") for number in _serial_numbers)
+    return Workload("memcached", requests, fixed_reply(_STORED), is_write=True)
+
+
+def memcached_incr(key: bytes) -> Workload:
+    """Returns memcached's `incr` of a key, which must hold a number."""
+
+    def is_complete(reply: bytes) -> bool:
+        if not reply[:1].isdigit():
+            raise BadReply(f"expected a number, got {reply[:200]!r}")
+        return reply.endswith(b"\r\n")
+
+    return Workload("memcached", itertools.repeat(b"incr %b 1\r\n" % key), is_complete, is_write=True)
+
+
+def memcached_touch() -> Workload:
+    """Returns memcached's `touch`. A miss is a failure."""
+    requests = [b"touch %b %d\r\n" % (key, TTL_SECONDS) for key, _ in ITEMS]
+    return Workload("memcached", itertools.cycle(requests), fixed_reply(b"TOUCHED\r\n"), is_write=True)
+
+
+def memcached_delete() -> Workload:
+    """Returns memcached's `delete` of preloaded keys, which are written again before each run. A miss is a failure."""
+    requests = itertools.cycle([b"delete %b\r\n" % key for key, _ in ITEMS])
+    return Workload("memcached", requests, fixed_reply(b"DELETED\r\n"), is_write=True, deletable_keys=KEY_COUNT)
+
+
 def preload(protocol: str) -> tuple[Workload, int]:
     """Returns a write workload for the protocol, and the number of its requests that write each key once."""
     if protocol == "redis":  # Pipelined, so that the preload waits for peers once per batch instead of once per key.
         return redis_setex_pipeline(), KEY_COUNT // BATCH
+    if protocol == "memcached":
+        return memcached_set_pipeline(), KEY_COUNT // BATCH
     return http_put(), KEY_COUNT
