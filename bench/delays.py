@@ -48,7 +48,7 @@ MAX_JOB_DELAY_MS = 100.0
 PIPELINE_BYTES = 8000
 """Size of a pipeline of requests: about as many bytes as the node takes from a socket in one read."""
 LARGE = b"[" + b"0," * 520_000 + b"0]"
-"""A value just below the size limit of 1 MiB. It is valid JSON, so that it also serves as a feature flag."""
+"""A value just below 1 MiB. It is valid JSON, so that it also serves as a feature flag."""
 CACHED = encode_attributes(flags=0)
 """The attributes of an entry that a memcached client wrote."""
 
@@ -367,7 +367,7 @@ def transaction(members: int, count: int, command: Callable[[int], Command]) -> 
             assert not [reply for reply in replies if isinstance(reply, str) and reply.startswith("-")]
             time.sleep(0.1)  # a transaction may be shorter than the pause between two probes
 
-    return BatchJob(steps, flags=["--max-value-bytes=8Mi"] if members > 20_000 else [])
+    return BatchJob(steps)
 
 
 def scored(numbers: Iterable[int], score: int = 0) -> list[str | int]:

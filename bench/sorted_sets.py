@@ -98,7 +98,7 @@ def measure_cpu(runs: int, seconds: float) -> None:
 def memory_and_delay(setup: Iterable[Command], command: Command) -> tuple[float, float]:
     """Runs a command on new nodes. Returns the highest peak of a node's memory in MiB, and the longest time in
     milliseconds that a `GET` at any node has taken meanwhile."""
-    with servers.cluster(NODES, "--max-value-bytes=8Mi") as cluster, ExitStack() as stack:
+    with servers.cluster(NODES) as cluster, ExitStack() as stack:
         for fill in setup:
             ask(cluster.nodes[0].redis_port, encode(*fill))
         cluster.wait_until_replicated()

@@ -375,8 +375,9 @@ class Settings:
         "Time between a node's syncs with a random peer")
     gossip_fanout: int = _setting("8", _count_type("peers", 0, 64),
         "Number of peers to which a node pushes each write; each relays it to as many others")
-    max_value_bytes: int = _setting(str(_MIB), _size_type(1, 16 * _MIB),
-        "Maximum size of a value that this node's clients write")
+    max_value_bytes: int = _setting(str(8 * _MIB), _size_type(1, 16 * _MIB),
+        "Maximum size of a value that this node's clients write; if not set, an eighth of MAX_STORE_BYTES, "
+        "from 1 to 8 MiB")
     max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
@@ -548,6 +549,14 @@ def default_of(field_name: str) -> Any:
     return setting.type.parse(setting.default)
 
 
+def default_value_bytes(store_bytes: int) -> int:
+    """Returns the default MAX_VALUE_BYTES for this MAX_STORE_BYTES.
+
+    One value then evicts little of the map. Above 8 MiB, a node needs a higher memory limit (`docs/operate/sizing.md`).
+    """
+    return max(_MIB, min(store_bytes // 8, 8 * _MIB))
+
+
 def _format_value(value: object) -> object:
     """Formats a setting's value as a user would write it: booleans as on or off, and tuples with commas."""
     if isinstance(value, bool):
@@ -619,6 +628,8 @@ def load_settings(flags: Mapping[str, str | None], environ: Mapping[str, str]) -
     values["my_pod_name"] = values["my_pod_name"] or socket.gethostname()
     values["my_pod_ip"] = values["my_pod_ip"] or pod_ip(socket.gethostname())
     values["cluster_name"] = values["cluster_name"] or values["service_dns_name"] or "gossipcar"
+    if sources["max_value_bytes"] == DEFAULTS:
+        values["max_value_bytes"] = default_value_bytes(values["max_store_bytes"])
     # The kubelet sets this variable in each container, even with `enableServiceLinks: false`.
     settings = Settings(**values, sources=sources, ignored=ignored, is_in_pod="KUBERNETES_SERVICE_HOST" in environ)
     if settings.has_pod_defaults:

@@ -7,7 +7,7 @@ doesn't shrink its map, because its evictions would apply to all pods. It still 
 import logging
 import math
 
-from gossip.config.settings import Settings
+from gossip.config.settings import Settings, default_value_bytes
 from gossip.container import cgroup
 from gossip.observability import near_limit
 from gossip.observability.metrics import anonymous_bytes
@@ -60,7 +60,8 @@ class MemoryLimit:
         advice = f"raise the limit to {format_size(needed)}"
         extra = _SMALL_MAP_EXTRA_BYTES if self.bytes < self._needed_for(_SMALL_MAP_BYTES) else 0
         fitting = (self.bytes - self._base - extra) // _STORE_FACTOR // _MIB * _MIB
-        if fitting >= settings.max_value_bytes:
+        is_value_limit_set = "max_value_bytes" in settings.explicit
+        if fitting >= (settings.max_value_bytes if is_value_limit_set else default_value_bytes(fitting)):
             advice += f", or set MAX_STORE_BYTES={format_size(fitting)} on all pods"
         else:
             advice += "; a lower MAX_STORE_BYTES is not enough"

@@ -17,7 +17,7 @@ Work = int
 """Searches times stored bytes."""
 
 MAX_SHORT_WORK: Work = 4_000_000
-"""A few milliseconds. It covers a change of one field in a collection of the default MAX_VALUE_BYTES."""
+"""A few milliseconds. It covers a change of one field in a collection of 1 MiB."""
 
 _FIELD_WORK: Work = 1_000
 """The work to decode one field and to encode it for a reply, however short the field is."""

@@ -64,7 +64,7 @@ def test_pymemcache(node: RunningNode) -> None:
         b"1.6.18",
     )
     with pytest.raises(MemcacheServerError, match="object too large for cache"):
-        client.set("a", bytes(2**20))
+        client.set("a", bytes(8 * 2**20))
     assert client.get("a") is None
     assert client.flush_all()
 

@@ -268,7 +268,7 @@ class _Run:
             return b"0123\r\n6789" * 7000
         if arg == OVERSIZED:
             lines = b"\r\nDEL %b\r\n%b" % (self._resolve(Key("a")), encode("INCR", self._resolve(Key("b"))))
-            return (lines + b"x" * 1000) * 1050
+            return (lines + b"x" * 1000) * 8400
         return arg.encode()
 
 

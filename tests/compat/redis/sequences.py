@@ -22,7 +22,7 @@ class Key(str):
 SHORT = "<short>"
 """Placeholder for a TTL in milliseconds that expires during the sequence's next `Wait` step, and not before."""
 LARGE = "<70kB>"
-OVERSIZED = "<over-1MiB-of-commands>"
+OVERSIZED = "<over-8MiB-of-commands>"
 """Placeholder for a value that nodes refuse as too long. Its lines are commands, which would change keys if run."""
 
 

@@ -79,7 +79,7 @@ def test_oversized_value_in_a_pipeline_gets_one_error(
     nodes: list[RunningNode], pods: list[redis.Redis], pause: float
 ) -> None:
     pods[0].set("other", "kept")
-    big = encode("SET", "big", b"text\r\nDEL other\r\n" * 70_000)
+    big = encode("SET", "big", b"text\r\nDEL other\r\n" * 500_000)
     with connected(nodes[0].redis_port) as client:
         client.stream.write(encode("SET", "small", 1) + big[:100])
         client.stream.flush()
@@ -87,7 +87,7 @@ def test_oversized_value_in_a_pipeline_gets_one_error(
         client.stream.write(big[100:])
         client.send([("GET", "small")])
         replies = [client.read() for _ in range(3)]
-    error = "a key or value is too long: 1190000 bytes (limit 1048576); write a shorter one, or raise MAX_VALUE_BYTES"
+    error = "a key or value is too long: 8500000 bytes (limit 8388608); write a shorter one, or raise MAX_VALUE_BYTES"
     assert replies == ["+OK", f"-OVERLIMIT {error}", b"1"]
     assert [pod.mget("other", "small", "big") for pod in pods] == [[b"kept", b"1", None]] * 3
 
@@ -246,7 +246,7 @@ def test_phpredis_throws_for_an_unsupported_command(nodes: list[RunningNode], ca
 
 
 def test_phpredis_throws_for_a_too_long_value(nodes: list[RunningNode]) -> None:
-    call = "$redis->set('options', str_repeat('x', 2000000))"
+    call = "$redis->set('options', str_repeat('x', 9000000))"
     code = f"try {{ $result = {call}; }} catch (RedisException $error) {{ $result = $error->getMessage(); }}"
     assert str(php(nodes[0].redis_port, code)).endswith("raise MAX_VALUE_BYTES")
 

@@ -22,7 +22,7 @@ from tests.support.resp import connected
 pytestmark = pytest.mark.cpu
 
 MIB = 2**20
-FLAGS = ["--max-value-bytes=8Mi", "--redis-port=0", "--memcached-port=0", "--request-seconds=120"]
+FLAGS = ["--redis-port=0", "--memcached-port=0", "--request-seconds=120"]
 KEYS = 3
 BINARY = random.Random(1).randbytes(8 * MIB - 1)
 TEXT = 'a "quoted" wörd\n'.encode() * (8 * MIB // 17)

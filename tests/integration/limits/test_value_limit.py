@@ -32,7 +32,7 @@ def test_rollouts_raise_and_lower_the_limit_without_a_stale_value(is_full_run):
     keys = [f"options-{number}" for number in range(10 if is_full_run else 1)]
     shared = ["--max-store-bytes=256Mi", "--bootstrap-policy=strict", "--redis-port=0"]
     rng, latest = random.Random(1), {}
-    with cluster([shared] * 3) as nodes:
+    with cluster([[*shared, "--max-value-bytes=1Mi"]] * 3) as nodes:
         ports, limits = [node.peer_port for node in nodes], ["1Mi"] * 3
         assert write(nodes[0], keys[0], bytes(8 * MIB)) == (413, None)
         written = 0

@@ -18,6 +18,7 @@ from gossip.net.http.request import Request
 from gossip.net.http.response import TEXT, Response
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
+from gossip.store.table import StoreLimits
 from tests.unit.frontends.http.api import Api
 
 
@@ -38,7 +39,7 @@ class FakeNode:
     """What the node reports. Tests may change it while it is running."""
 
     def __init__(self) -> None:
-        self._api = Api(node_id=0xABCD)
+        self._api = Api(limits=StoreLimits(value_bytes=2**20), node_id=0xABCD)
         self.store = self._api.store
         self.peers: list[dict[str, Any]] = []
         self.silent_addresses: list[str] = []

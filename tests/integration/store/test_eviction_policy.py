@@ -97,11 +97,11 @@ def test_full_map_takes_the_commands_that_free_room(scale: int) -> None:
 
 
 @pytest.mark.parametrize(("policy", "left"), [("volatile-lru", b"old"), ("allkeys-lru", None)])
-def test_too_long_set_deletes_the_old_value_only_under_allkeys_lru(scale: int, policy: str, left: bytes | None) -> None:
+def test_too_long_set_deletes_the_old_value_only_under_allkeys_lru(policy: str, left: bytes | None) -> None:
     with cluster([["--redis-port=0", f"--eviction-policy={policy}"]] * 3) as nodes:
         assert ask(nodes[0], "SET", "options", "old") == "+OK"
         wait_for_equal_stores(nodes)
-        error = ask(nodes[1], "SET", "options", bytes(2_000_000 * scale))
+        error = ask(nodes[1], "SET", "options", bytes(9_000_000))
         assert error.startswith("-OVERLIMIT ")
         assert "MAX_VALUE_BYTES" in error
         wait_for_equal_stores(nodes)

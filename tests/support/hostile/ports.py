@@ -26,7 +26,7 @@ class Port(NamedTuple):
     """Builds only the head of a write request, which announces a value of the given length (as decimal digits)."""
     refusal: re.Pattern[bytes]
     """Matches the beginning of an error response in this port's protocol."""
-    max_value_bytes: int = MIB
+    max_value_bytes: int = 8 * MIB
     connections: int = 512
     """Maximum number of concurrent connections that the port accepts by default."""
 
@@ -84,7 +84,7 @@ MEMCACHED = Port(
     _set,
     lambda length: b"set claimed 0 0 %b\r\n" % length,
     re.compile(rb"(?:SERVER_|CLIENT_)?ERROR"),
-    max_value_bytes=MIB - 1,
+    max_value_bytes=8 * MIB - 1,
     connections=1024,
 )
 REDIS = Port(
@@ -96,5 +96,14 @@ REDIS = Port(
     re.compile(rb"-[A-Z]+ "),
     connections=1024,
 )
-PEERS = Port("peers", lambda node: node.peer_port, _want, _push, _claim("POST /exchange"), _HTTP_ERROR, connections=64)
+PEERS = Port(
+    "peers",
+    lambda node: node.peer_port,
+    _want,
+    _push,
+    _claim("POST /exchange"),
+    _HTTP_ERROR,
+    max_value_bytes=16 * MIB,
+    connections=64,
+)
 PORTS = (HTTP, FLAGS, MEMCACHED, REDIS, PEERS)

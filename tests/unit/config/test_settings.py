@@ -299,6 +299,21 @@ def test_tombstones_must_outlast_ten_gossip_rounds() -> None:
     assert error == "TOMBSTONE_TTL=99 is not allowed: give at least 100 seconds, ten times GOSSIP_INTERVAL"
 
 
+@pytest.mark.parametrize(
+    ("environ", "mebibytes"),
+    [
+        ({}, 8),
+        ({"MAX_STORE_BYTES": "4Mi"}, 1),
+        ({"MAX_STORE_BYTES": "20Mi"}, 2.5),
+        ({"MAX_STORE_BYTES": "1Gi"}, 8),
+        ({"MAX_VALUE_BYTES": "1Mi"}, 1),
+        ({"MAX_VALUE_BYTES": "8Mi", "MAX_STORE_BYTES": "16Mi"}, 8),
+    ],
+)
+def test_value_limit_defaults_to_an_eighth_of_the_store_from_1_to_8_mib(environ: dict[str, str], mebibytes) -> None:
+    assert load_settings({}, environ).max_value_bytes == mebibytes * MIB
+
+
 def test_value_limit_must_not_exceed_the_store() -> None:
     load_settings({}, {"MAX_VALUE_BYTES": "2000", "MAX_STORE_BYTES": "2000"})
     assert load_settings({}, {"MAX_STORE_BYTES": "2000"}).max_value_bytes == 1_048_576, "the default may"

@@ -62,6 +62,8 @@ def test_system_without_cgroups_has_no_limit(set_cgroups) -> None:
         (152 * MIB, {"MAX_STORE_BYTES": "4Mi"}, ""),
         (151 * MIB, {"MAX_STORE_BYTES": "4Mi"}, "raise the limit to 152Mi, or set MAX_STORE_BYTES=3Mi on all pods"),
         (448 * MIB, {"MAX_STORE_BYTES": "60Mi"}, ""),
+        (152 * MIB, {}, "raise the limit to 448Mi, or set MAX_STORE_BYTES=4Mi on all pods"),
+        (152 * MIB, {"MAX_VALUE_BYTES": "8Mi"}, "raise the limit to 448Mi; a lower MAX_STORE_BYTES is not enough"),
         (64 * MIB, {}, "raise the limit to 448Mi; a lower MAX_STORE_BYTES is not enough"),
     ],
 )

@@ -10,6 +10,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.config.settings import SettingError, load_settings
 from gossip.seeds.reader import load_seed_file
+from gossip.store.table import StoreLimits
 from tests.support.config_map import mount_config_map
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
@@ -29,7 +30,8 @@ def write_files(folder, files):
 
 class Node:
     def __init__(self, folder):
-        self.api = Api(seed_file=str(folder), seed_prefix="flags/", managed_prefixes=("flags/",))
+        limits = StoreLimits(value_bytes=2**20)
+        self.api = Api(limits=limits, seed_file=str(folder), seed_prefix="flags/", managed_prefixes=("flags/",))
 
     def flags(self):
         """Returns the flags over OFREP, a second later."""

@@ -300,7 +300,7 @@ def _check_values(facts: Facts, settings: Settings) -> Iterator[_Advice]:
 
 
 def _advised_value_bytes(facts: Facts) -> int:
-    """Returns the MAX_VALUE_BYTES for the largest value: a power of two, from the default on."""
+    """Returns the MAX_VALUE_BYTES for the largest value: a power of two, from 1 MiB on."""
     wanted = max(_MIB, math.ceil(facts.near_limit.example_bytes / _ADVISED_FILL))
     return min(LARGEST_VALUE_BYTES, 1 << (wanted - 1).bit_length())
 

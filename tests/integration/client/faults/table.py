@@ -122,7 +122,7 @@ ROWS = {
         CREATED,
         hung_peer=unacked((None, ETAG, ANY), CREATED),
         full_map=FULL,
-        large_input=Cell(("RequestRefused", 413), {}, lambda s: s.client.put(s.new, bytes(2**20 + 1))),
+        large_input=Cell(("RequestRefused", 413), {}, lambda s: s.client.put(s.new, bytes(8 * 2**20 + 1))),
     ),
     "put_many": Row(
         lambda s: s.client.put_many({s.a: "3", s.new: "3"}, **s.wait),
@@ -185,7 +185,7 @@ ROWS = {
         retry_for=Cell(True, {}, partial(during_fault, lambda s: "peers" in s.client.peers())),
         hung_peer=Cell((1, 1), {}, scripts.notice_hung_peer),
     ),
-    "usage": Row(lambda s: s.client.usage()["maxValueBytes"], 1048576),
+    "usage": Row(lambda s: s.client.usage()["maxValueBytes"], 8388608, full_map=Cell(1048576)),
     "close": Row(lambda s: (s.client.close(), s.client.get(s.a)), (None, b"1")),
     "get_or_compute": Row(
         scripts.compute,
@@ -195,7 +195,7 @@ ROWS = {
         full_map=Cell(b"3"),
         timeout=Cell("NotReachable"),
         cancel=Cell("cancelled", {}, scripts.cancel_computation),
-        large_input=Cell(2_000_000, {}, lambda s: len(scripts.compute(s, lambda: bytes(2_000_000)))),
+        large_input=Cell(9_000_000, {}, lambda s: len(scripts.compute(s, lambda: bytes(9_000_000)))),
     ),
     "keep": Row(
         scripts.keep,

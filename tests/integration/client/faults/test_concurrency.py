@@ -89,7 +89,7 @@ def test_computed_value_undoes_no_write_or_delete(client, other, key, old, meanw
 def test_failure_to_store_a_computed_value_is_a_warning(pods, kind, client, key):
     warnings = []
     with connect(kind, pods.nodes[0], on_warning=callback_for(client, warnings.append)) as warned:
-        assert len(warned.get_or_compute(key, lambda: bytes(2**20 + 1), ttl=60)) == 2**20 + 1
+        assert len(warned.get_or_compute(key, lambda: bytes(8 * 2**20 + 1), ttl=60)) == 8 * 2**20 + 1
     assert [text.partition(" (")[0] for text in warnings] == [
         "get_or_compute could not store its value: the value is too long"
     ]
@@ -110,11 +110,11 @@ def test_callers_of_a_value_that_cannot_be_stored_compute_at_once(client, key, m
         if has_begun.is_set():
             together.wait(60)
         has_begun.set()
-        return bytes(2**20 + 1)
+        return bytes(8 * 2**20 + 1)
 
     with ThreadPoolExecutor(4) as threads:
         calls = [threads.submit(client.get_or_compute, key, compute, ttl=60, patience=600) for _ in range(4)]
-        assert [len(call.result()) for call in calls] == [2**20 + 1] * 4
+        assert [len(call.result()) for call in calls] == [8 * 2**20 + 1] * 4
 
 
 def test_claim_of_a_cancelled_call_ends_soon(pods, key):

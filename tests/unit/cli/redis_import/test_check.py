@@ -259,11 +259,11 @@ def test_only_the_keys_outside_the_cache_prefixes_have_to_fit(sessions, cached, 
 
 def test_value_near_the_limit_fits_with_a_warning():
     facts = server(near_limit=KeyGroup(2, 0, Key(3, b"options", "string"), 900_000))
-    assert about("values", facts) == [
+    assert about("values", facts, MAX_STORE_BYTES="8Mi") == [
         "warning 2 near the limit; the largest is 'options' (db 3) with 900,000 bytes: split it, or set "
         "MAX_VALUE_BYTES=2Mi"
     ]
-    assert outcome(facts) == FITS
+    assert outcome(facts, MAX_STORE_BYTES="8Mi") == FITS
 
 
 def test_largest_limit_for_values_needs_more_memory():

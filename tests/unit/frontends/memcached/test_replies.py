@@ -7,6 +7,7 @@ import pytest
 
 from gossip.frontends.memcached.items import cas_id
 from gossip.store.entries.entry import Entry
+from gossip.store.table import StoreLimits
 from tests.unit.frontends.memcached.serving import Memcached, serving
 
 REPLIES = {
@@ -191,7 +192,7 @@ REPLIES = {
 
 @pytest.fixture(scope="module")
 def cache() -> Iterator[Memcached]:
-    with serving() as cache:
+    with serving(store_limits=StoreLimits(value_bytes=2**20)) as cache:  # memcached's limit
         yield cache
 
 

@@ -15,7 +15,7 @@ def test_usage_of_an_empty_map() -> None:
         "keys": 0,
         "bytes": 0,
         "unevictableBytes": 0,
-        "maxValueBytes": 1048576,
+        "maxValueBytes": 8388608,
         "prefixes": [],
         "largest": [],
     }
