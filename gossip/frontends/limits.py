@@ -22,6 +22,9 @@ _IDLE_CONNECTIONS = 1024
 """Default connection limit of the Redis and memcached ports, as in memcached. Client pools keep idle
 connections open."""
 
+_UNSENT_BYTES = 256 * 1024
+"""The limit of all client ports on a socket's unsent bytes. With less, a large reply would need more writes."""
+
 
 def max_client_connections(settings: Settings) -> int:
     """Returns the maximum number of client connections, summed over all client ports and bind addresses."""
@@ -42,7 +45,9 @@ def _files_besides_clients(settings: Settings) -> int:
 
 def client_limits(settings: Settings) -> Limits:
     """Returns the limits of the HTTP client port, as configured by the settings."""
-    return Limits.from_settings(settings)._replace(queues_clients=True, spare_files=_files_besides_clients(settings))
+    return Limits.from_settings(settings)._replace(
+        queues_clients=True, spare_files=_files_besides_clients(settings), unsent_bytes=_UNSENT_BYTES
+    )
 
 
 def command_port_limits(settings: Settings) -> Limits:

@@ -10,6 +10,7 @@ from weakref import WeakValueDictionary
 
 from gossip.config.settings import Settings, default_of
 from gossip.net.errors import Overloaded
+from gossip.net.send_buffer import SYSTEM_DEFAULT
 
 
 class Limits(NamedTuple):
@@ -49,6 +50,8 @@ class Limits(NamedTuple):
     client_bytes: int = large_bytes
     """Bytes of the memory budget for large requests and responses that one IP address may use. The default is the whole
     budget, because all clients may share one address."""
+    unsent_bytes: int = SYSTEM_DEFAULT
+    """Bytes that the kernel holds for a client that reads nothing, apart from one more packet of up to 64 KiB."""
     drain_seconds: float = 2.0
     """Seconds for which a lingering close reads and discards the client's input. Many clients, such as nginx, read
     the response only after sending their whole request."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from gossip.net.capacity import AcceptDecision
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
+from gossip.net.send_buffer import limit_unsent_bytes
 from gossip.net.thread_pool import ThreadPool
 from gossip.observability.metrics import RequestMetrics
 from gossip.parsing.address import ALL_INTERFACES
@@ -66,6 +67,8 @@ class Listener(socketserver.TCPServer):
         if self.address_family == socket.AF_INET6:
             dual_stack = self.server_address[0] == ALL_INTERFACES
             self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
+        if self.limits.unsent_bytes:
+            limit_unsent_bytes(self.socket, self.limits.unsent_bytes)
         socketserver.TCPServer.server_bind(self)  # skips HTTPServer's override, which blocks on reverse DNS
         self.socket.setblocking(False)
 

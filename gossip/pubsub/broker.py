@@ -49,7 +49,7 @@ queued.
 _Run = tuple[tuple[Publication, ...], Collection[bytes]]
 """Consecutive publications to one channel, and the patterns that match the channel."""
 
-MAX_UNREAD_BYTES = 4 * 2**20
+MAX_UNREAD_BYTES = 8 * 2**20
 """Limit in bytes on the publications queued for one subscriber. A slower client is disconnected, so that it knows that
 it has missed publications."""
 

@@ -47,7 +47,7 @@ class Connection:
         self.is_overflow = is_overflow
         """Whether the connection was accepted beyond the server's limit, so that it must end with its response."""
         self._limits = limits
-        self._io = TimedSocket(client, limits.tls_seconds)
+        self._io = TimedSocket(client, limits.tls_seconds, limits_unsent=bool(limits.unsent_bytes))
         self.reader = Reader(self._io, limits, budget, self.client_ip)
         self._idle_since: MonotonicSeconds | None = None
         self._deadline: MonotonicSeconds = 0.0

@@ -20,6 +20,7 @@ from gossip.net.blocking import about_to_block
 from gossip.net.chunks import join_small
 from gossip.net.errors import ClientGone
 from gossip.net.limits import COALESCE_BYTES, RECEIVE_BYTES, SMALL_BODY_BYTES
+from gossip.net.send_buffer import SYSTEM_DEFAULT, limit_unsent_bytes
 
 _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
@@ -27,6 +28,11 @@ _READ, _WRITE = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)
 
 _MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
 """The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
+
+_PIPELINE_BYTES = 32 * 1024
+"""A client with this much unread input behind a blocked response seems to send without reading. A full receive buffer
+holds at least twice as much."""
+_PIPELINE_POLL_SECONDS = 0.2
 
 _SILENT_MILLISECONDS = struct.Struct("52xI")
 """Linux's `struct tcp_info` up to `tcpi_last_data_recv`, the time since the socket last received bytes."""
@@ -47,10 +53,14 @@ class _PollBySelect:
 class TimedSocket:
     """Each operation raises TimeoutError at its `deadline`, and OSError if the connection fails."""
 
-    def __init__(self, client: socket.socket, tls_seconds: float = math.inf) -> None:
-        """A TLS socket receives nothing after `tls_seconds`, because certificates are only checked in the handshake."""
+    def __init__(self, client: socket.socket, tls_seconds: float = math.inf, limits_unsent: bool = False) -> None:
+        """A TLS socket receives nothing after `tls_seconds`, because certificates are only checked in the handshake.
+
+        `limits_unsent` says whether the socket has the limit of `gossip.net.send_buffer`.
+        """
         client.setblocking(False)
         self.socket = client
+        self._limits_unsent = limits_unsent
         self._is_read_side_closed = False
         self._tls = client if isinstance(client, ssl.SSLSocket) else None
         self.ends_at: MonotonicSeconds = time.monotonic() + tls_seconds if self._tls else math.inf
@@ -97,7 +107,10 @@ class TimedSocket:
                     return
                 data = memoryview(data)[sent:]
             except _WOULD_BLOCK as error:
-                self._await(_awaited(error, _WRITE), deadline)
+                if self._limits_unsent:
+                    self._await_room_or_pipeline(deadline)
+                else:
+                    self._await(_awaited(error, _WRITE), deadline)
 
     def send_chunks(self, chunks: Sequence[bytes], deadline: MonotonicSeconds) -> None:
         """Sends all chunks. Small ones share a write, and large ones are not copied."""
@@ -159,8 +172,29 @@ class TimedSocket:
         with self._closing:
             self.socket.close()
 
-    def _peek(self) -> bytes:
-        return socket.socket.recv(self.socket, 1, socket.MSG_PEEK)  # `SSLSocket.recv` can't peek
+    def _peek(self, count: int = 1) -> bytes:
+        return socket.socket.recv(self.socket, count, socket.MSG_PEEK)  # `SSLSocket.recv` can't peek
+
+    def _await_room_or_pipeline(self, deadline: MonotonicSeconds) -> None:
+        """Blocks until the socket is writable, or lifts its limit on unsent bytes for a client that pipelines.
+
+        Such a client reads only when it has sent all requests, so each side would wait for the other.
+        """
+        while not self._has_pipeline():
+            try:
+                self._await(_WRITE, min(deadline, time.monotonic() + _PIPELINE_POLL_SECONDS))
+                return
+            except TimeoutError:
+                if time.monotonic() >= deadline:
+                    raise
+        limit_unsent_bytes(self.socket, SYSTEM_DEFAULT)
+        self._limits_unsent = False
+
+    def _has_pipeline(self) -> bool:
+        try:
+            return len(self._peek(_PIPELINE_BYTES)) == _PIPELINE_BYTES
+        except BlockingIOError:
+            return False
 
     def _check_lifetime(self) -> None:
         if time.monotonic() >= self.ends_at:
