@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
+import requests
 
 from tests.support.hostile.attack import (
     SERVED,
@@ -153,6 +154,8 @@ def test_values_just_above_the_limit_are_refused(node: RunningNode, port: Port, 
             key = b"limit %d" % number if port.name == "peers" else b"limit%d" % number
             concurrently(8, partial(send, port.number(node), port.write(key, value)))
             assert holds(node, port, key, value) == is_stored
+            # Together, these values would fill the map that the module's tests share.
+            requests.delete(f"{node.url}/map", params={"k": [key, b"flags/" + key]}, timeout=TIMEOUT_SECONDS)
 
 
 @pytest.mark.parametrize("size", [1, 7, 1000])
