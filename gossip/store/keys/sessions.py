@@ -19,7 +19,7 @@ class SessionKeys(NamedTuple):
 
 SESSION_KEYS = (
     SessionKeys(
-        "Express, Fastify, Flask, PHP, Spring, scs, Litestar",
+        "Express and Fastify with connect-redis, Flask, PHP, Spring, scs, Litestar with a store for each namespace",
         "has the word `sess`, `session` or `sessions` before a colon, also with capitals",
         (rb"s(?<![A-Za-z]s)ess(?:ions?)?:", rb"Sess(?:ions?)?:", rb"S(?<![A-Za-z]S)ESS(?:IONS?)?:"),
     ),
@@ -32,9 +32,9 @@ SESSION_KEYS = (
         (rb"cache[-_:]{1,2}(?![0-9a-f]{40})[0-9A-Za-z]{40}\Z",),
     ),
     SessionKeys(
-        "gin and gorilla, Symfony, oauth2-proxy, PHP on the memcached port",
-        "begins with `session_`, `sf_s`, `_oauth2_proxy-` or `memc.sess.`, in any database",
-        (rb"^(?:db[0-9]+:)?(?:session_|sf_s|_oauth2_proxy-|memc\.sess\.)",),
+        "gin and gorilla with redistore, Symfony, oauth2-proxy, PHP on the memcached port",
+        "begins with `session_`, `sf_s`, `sf2s`, `_oauth2_proxy-` or `memc.sess.`, in any database",
+        (rb"^(?:db[0-9]+:)?(?:session_|sf[_2]s|_oauth2_proxy-|memc\.sess\.)",),
     ),
     SessionKeys(
         "Express on the memcached port",
