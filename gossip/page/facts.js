@@ -23,6 +23,7 @@ const FACTS = {
     stats.get('cachePrefixes')
       ? ['Cache prefixes', stats.get('cachePrefixes').replaceAll(',', ', ')]
       : ['Eviction policy', stats.get('evictionPolicy')],
+    ...(Number(stats.get('sessionFill')) ? [['Sessions', `${percent(Number(stats.get('sessionFill')))} of their room`]] : []),
     ['LRU evictions', count(Number(stats.get('nEvictions')))],
   ],
   'command-facts': (stats) => [

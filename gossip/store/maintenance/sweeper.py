@@ -54,7 +54,8 @@ class Sweeper(Daemon):
         drops_sessions = bool(census.early_eviction_warning) or census.evicted_unprotected > 0
         if drops_sessions and not self._drops_sessions:
             log.warning(
-                "the map is full, so it drops cached values and sessions; see MAX_STORE_BYTES and CACHE_PREFIXES"
+                "the map is full, so it drops cached values and sessions; raise MAX_STORE_BYTES, or see "
+                "docs/use/sessions-and-cache.md"
             )
         elif has_evicted and not self._has_evicted:
             log.info("the map is full, so it evicts cached values")

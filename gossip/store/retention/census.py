@@ -9,6 +9,8 @@ Without CACHE_PREFIXES, it counts the sessions that are evicted soon after their
 any value with a TTL may be one.
 """
 
+import math
+
 from gossip.clock import MICROS, HybridClock, MonotonicMicros, UnixMicros
 from gossip.observability.near_limit import REMEMBER_SECONDS
 from gossip.store.entries.entry import INTERNAL, Entry, entry_size
@@ -45,6 +47,10 @@ class CacheCensus:
         self.unprotected_count = 0
         self.unprotected_load = UnprotectedLoad()
         self._unprotected_keys: set[bytes] = set()
+        self.evicted_sessions = 0
+        """Number of sessions evicted since the start; 0 with CACHE_PREFIXES."""
+        self.evicted_session_idle_seconds = math.inf
+        """Seconds for which the most recently evicted session had been unused; infinite before the first."""
         self._early_evictions = 0
         self._last_early_eviction: tuple[MonotonicMicros, float] | None = None
         """When a value with a TTL was last evicted early, and the seconds for which it had been unused."""
@@ -88,7 +94,10 @@ class CacheCensus:
     def on_eviction(self, key: bytes, entry: Entry, idle_seconds: float) -> None:
         """Counts a cache entry that is about to be evicted, if it is of a kind that the node warns about."""
         if not self._prefixes:
-            may_be_session = is_session_key(key) if self._lru.sessions.count else entry.expires_at
+            if is_session := is_session_key(key):
+                self.evicted_sessions += 1
+                self.evicted_session_idle_seconds = idle_seconds
+            may_be_session = is_session if self._lru.sessions.count else entry.expires_at
             if may_be_session and idle_seconds < EARLY_EVICTION_SECONDS:
                 self._early_evictions += 1
                 self._last_early_eviction = self._clock.monotonic(), idle_seconds

@@ -8,6 +8,7 @@ A spared session is an ordinary cache entry. So sparing changes no reply to a wr
 
 from collections.abc import Iterable
 
+from gossip.observability.near_limit import WARN_FROM
 from gossip.store.retention.capacity import Capacity
 from gossip.store.retention.lru_index import LruIndex
 
@@ -58,6 +59,22 @@ class SessionSparing:
             return 0.0
         share = self._capacity.share_of(self._lru.sessions)
         return share / max(share, self.allowance)
+
+    @property
+    def warning(self) -> str:
+        """A sentence with its remedy if the map and the allowance are both nearly full; otherwise empty.
+
+        The alert GossipcarSessionsAtRisk has the same condition.
+        """
+        if min(self.fill, self._capacity.fill()) <= WARN_FROM:
+            return ""
+        if self._nodes_of_0_15:
+            return "the map is nearly full, and spares no sessions while a node of 0.15 runs: finish the rollout"
+        return (
+            f"sessions take {self._capacity.share_of(self._lru.sessions):.0%} of a nearly full map, which spares them "
+            f"only below {self.allowance:.0%}: raise MAX_STORE_BYTES on all nodes, shorten their TTL, or delete keys "
+            "that can't be evicted"
+        )
 
     def on_node_of_0_15(self, node_id: int) -> None:
         """Notes a message from a peer that lacks the non-session watermark."""

@@ -461,6 +461,91 @@ tests:
               summary: leak evicts values that were used 1m 30s ago
               description: If clients of Redis or memcached keep sessions in the map, users are logged out.
               runbook_url: docs/runbook.md#gossipcarsessionsdropped
+  - name: a cache beside keys that are named like sessions
+    interval: 5m
+    input_series:
+      - {series: 'gossipcar_store_fill_ratio{job="spared", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_entries{job="spared", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="spared", instance="a"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="spared", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="spared", instance="a"}', values: 0.79x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="spared", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="spared", instance="a"}', values: Inf Inf Inf}
+      - {series: 'gossipcar_store_fill_ratio{job="filling", instance="a"}', values: 0.9x30}
+      - {series: 'gossipcar_cache_entries{job="filling", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="filling", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="filling", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="filling", instance="a"}', values: 0.3x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="filling", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="filling", instance="a"}', values: Inf Inf Inf}
+      - {series: 'gossipcar_store_fill_ratio{job="roomy", instance="a"}', values: 0.6x30}
+      - {series: 'gossipcar_cache_entries{job="roomy", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="roomy", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="roomy", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="roomy", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="roomy", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="roomy", instance="a"}', values: Inf Inf Inf}
+      - {series: 'gossipcar_store_fill_ratio{job="near", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_entries{job="near", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="near", instance="a"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="near", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="near", instance="a"}', values: 0.81x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="near", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="near", instance="a"}', values: Inf Inf Inf}
+      # Eviction holds sessions that outgrow their room just below it.
+      - {series: 'gossipcar_store_fill_ratio{job="outgrown", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_entries{job="outgrown", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="outgrown", instance="a"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="outgrown", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="outgrown", instance="a"}', values: 0.99x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="outgrown", instance="a"}', values: 0+5x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="outgrown", instance="a"}', values: 600x30}
+      - {series: 'gossipcar_store_fill_ratio{job="abandoned", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_entries{job="abandoned", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="abandoned", instance="a"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="abandoned", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="abandoned", instance="a"}', values: 0.99x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="abandoned", instance="a"}', values: 0+5x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="abandoned", instance="a"}', values: 604800x30}
+      - {series: 'gossipcar_store_fill_ratio{job="unnamed", instance="a"}', values: 1x30}
+      - {series: 'gossipcar_cache_entries{job="unnamed", instance="a"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="unnamed", instance="a"}', values: 0+50x30}
+      - {series: 'gossipcar_cache_evicted_idle_seconds{job="unnamed", instance="a"}', values: 90x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="unnamed", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_session_evictions_total{job="unnamed", instance="a"}', values: 0x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{job="unnamed", instance="a"}', values: Inf Inf Inf}
+    alert_rule_test:
+      - alertname: GossipcarSessionsAtRisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: near}
+            exp_annotations:
+              summary: The map of near is 100% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+          - exp_labels: {severity: warning, job: outgrown}
+            exp_annotations:
+              summary: The map of outgrown is 100% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+          - exp_labels: {severity: warning, job: abandoned}
+            exp_annotations:
+              summary: The map of abandoned is 100% full, with sessions at risk
+              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
+              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
+      - alertname: GossipcarSessionsDropped
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: outgrown, instance: a}
+            exp_annotations:
+              summary: a evicts values that were used 10m 0s ago
+              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              runbook_url: docs/runbook.md#gossipcarsessionsdropped
+          - exp_labels: {severity: warning, job: unnamed, instance: a}
+            exp_annotations:
+              summary: a evicts values that were used 1m 30s ago
+              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              runbook_url: docs/runbook.md#gossipcarsessionsdropped
   - name: a value that nears its limit at two nodes, until the limit is raised
     interval: 1m
     input_series:

@@ -86,9 +86,9 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
 
 @pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.release)])
 def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: int, tmp_path: Path) -> None:
-    """The sessions take 30 % of the map, and the pages 45 %, then 55 %, then 75 %."""
+    """The sessions have an unknown name, and take 30 % of the map. The pages take 45 %, then 55 %, then 75 %."""
     size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380
-    sessions = [f"session:{number:06}" for number in range(300 * scale)]
+    sessions = [f"visitor:{number:06}" for number in range(300 * scale)]
     with cluster([["--redis-port=0", size]] * 3) as nodes, connected(nodes[0].redis_port) as redis:
 
         def write_pages(first: int, last: int) -> dict[str, float]:
@@ -110,13 +110,13 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         usage = requests.get(f"{nodes[1].url}/usage", timeout=60).json()
         assert [(group["prefix"], group["keys"]) for group in usage["prefixes"]] == [
             ("cache:page:", 550 * scale),
-            ("session:", 300 * scale),
+            ("visitor:", 300 * scale),
         ]
         assert [group["unevictableBytes"] for group in usage["prefixes"]] == [usage["prefixes"][0]["bytes"], 0]
         report = doctor_at(nodes[2], size)
         assert "sessions and cached values are pushed out when the map is full" in report.about("store")[0]
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
-        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, so a cache can push out")
+        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, and no session is spared")
         whole, pages, _, largest = report.about("usage")
         totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
         assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
@@ -126,6 +126,38 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         write_pages(550, 750)
         assert redis.ask("EXISTS", *sessions) < 300 * scale
         assert_counts(samples(nodes[:1]), at_risk=1, dropped=1)
+
+
+def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_room(tmp_path: Path) -> None:
+    """The cache keeps the map full, and values without a TTL take 30 % of it. The sessions take 30, 45 and 60 %."""
+    size = "--max-store-bytes=1M"
+    with RunningNode("--redis-port=0", size) as node, connected(node.redis_port) as redis:
+        empty = samples([node])
+        assert redis.ask("SET", "lasting", bytes(300_000)) == "+OK"
+
+        def report_with(sessions: int, at_risk: int, dropped: int) -> DoctorReport:
+            keys = [f"session:{n}" for n in range(sessions)] + [f"page:{n}" for n in range(100)]
+            assert {*redis.pipeline([("SETEX", key, 86_400, bytes(10_000)) for key in keys])} == {"+OK"}
+            counts = {"GossipcarSessionsAtRisk": at_risk, "GossipcarSessionsDropped": dropped}
+            assert_alerts(tmp_path, empty, samples([node]), counts)
+            return doctor_at(node, size)
+
+        report = report_with(sessions=30, at_risk=0, dropped=0)
+        assert report.about("sessions") == report.about("store") == report.about("CACHE_PREFIXES") == []
+        assert report.about("eviction")[1:] == [
+            "ok eviction: sessions take 60% of their room, so a full map evicts other values first"
+        ]
+
+        (line,) = report_with(sessions=45, at_risk=1, dropped=0).about("sessions")
+        assert line.startswith(
+            "warning sessions: sessions take 45% of a nearly full map, which spares them only below 50%"
+        )
+        wait_until(lambda: "so it evicts cached values" in node.log, what="the line about evictions")
+        assert "drops cached values and sessions" not in node.log
+
+        report = report_with(sessions=60, at_risk=1, dropped=1)
+        assert "so users may have been logged out" in report.about("sessions")[0]
+        wait_until(lambda: "drops cached values and sessions" in node.log, what="the warning about evictions")
 
 
 def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:

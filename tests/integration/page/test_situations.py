@@ -140,9 +140,9 @@ def killed_again(pods: Pods) -> None:
     pods.kill(1)
 
 
-def crawled(pods: Pods) -> None:
+def crawled(pods: Pods, session: str = "visitor") -> None:
     with connected(pods.running[2].redis_port) as client:
-        assert client.ask("SET", "session", "ann", "EX", 86400) == "+OK"
+        assert client.ask("SET", session, "ann", "EX", 86400) == "+OK"
         for page in range(150):
             assert client.ask("SET", f"cache/{page}", "x" * 1000, "EX", 86400) == "+OK"
 
@@ -177,6 +177,7 @@ SITUATIONS: dict[str, tuple[Callable[[Pods], None], list[str], Truth]] = {
     "back": (back, [], Truth("All 2 peers in sync", last_word="peer answers again")),
     "killed again": (killed_again, [], Truth(ONE_SILENT, (1,), (), NOT_REACHABLE)),
     "full cache": (crawled, [SMALL, "--cache-prefixes=cache/"], Truth("All 2 peers in sync")),
+    "spared session": (lambda pods: crawled(pods, "session:8f3a"), [SMALL], Truth("All 2 peers in sync")),
     "full map without prefixes": (crawled, [SMALL], Truth("All 2 peers in sync", warning="the full map has evicted")),
 }  # fmt: skip
 
@@ -248,5 +249,6 @@ def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: Exi
     browser.open(node.url)
     eventually(check_page)
     eventually(check_doctor)
+    assert ("of their room" in browser.text("#store-facts")) == (situation == "spared session")
     if situation == "back":
         assert re.search(r"\(peer not reachable.*; last (just now|.* ago)\)", browser.text("#replication-facts"))

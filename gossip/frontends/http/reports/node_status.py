@@ -59,6 +59,7 @@ class NodeStatus:
             NodeWarning("memory", self.context.memory_limit.warning),
             NodeWarning("sessions", self.keyspace.protection.warning),
             NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
+            NodeWarning("sessions", self.storage.store.cache.sparing.warning),
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
             NodeWarning("replica", self.sync.metadata.staleness.warning),
