@@ -190,11 +190,35 @@ def test_sessions_that_overflow_the_map_stay_on_three_nodes_with_the_advised_siz
                 assert client.dbsize() == sessions
 
 
-def test_advised_cache_prefix_keeps_the_sessions_beside_a_cache_that_overflows_the_map(source):
-    log_in_users(source[0])
+def test_sessions_within_their_room_need_no_setting_beside_a_cache_that_overflows_the_map(source):
+    log_in_users(source[0], 700)
     for number in range(30):
         source[1].set(f":1:product:{number}", bytes(40_000), ex=600)
-    assert source.check() == FITS
+
+    def import_into(size):
+        """Returns the exit status, the message, and the number of sessions that are left."""
+        with RunningNode("--redis-port=0", f"--max-store-bytes={size}") as node:
+            status, _, errors = run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
+            with redis.Redis("127.0.0.1", node.redis_port) as client:
+                return status, errors, client.dbsize()
+
+    assert source.check(MAX_STORE_BYTES="768Ki") == FITS
+    assert "CACHE_PREFIXES" not in source.report
+    status, errors, sessions = import_into("768Ki")
+    assert (status, sessions) == (0, 700)
+    assert errors.endswith(" keys, but none that is named like a session\n")
+
+    assert source.check(MAX_STORE_BYTES="320Ki")[0] == 1
+    status, errors, sessions = import_into("320Ki")
+    assert (status, sessions < 700) == (1, True)
+    assert f"; {700 - sessions} of them were sessions, so raise MAX_STORE_BYTES" in errors
+
+
+def test_advised_cache_prefix_keeps_the_sessions_beside_a_cache_without_ttls(source):
+    log_in_users(source[0])
+    for number in range(30):
+        source[1].set(f":1:product:{number}", bytes(40_000))
+    assert source.check() == (4, "unknown whether it fits, because of: TTLs")
     assert "if the keys under 'db1:' can be computed again, set CACHE_PREFIXES=db1: " in source.report
     assert source.check(MAX_STORE_BYTES="512Ki")[0] == 1
     assert source.check(MAX_STORE_BYTES="512Ki", CACHE_PREFIXES="db1:") == FITS

@@ -1,7 +1,7 @@
 """Advice on CACHE_PREFIXES, from the names of the source's keys.
 
 A name only hints at what a key holds, so each finding here is at most a warning. No advised prefix covers a key that is
-named like a session.
+named like a session. Beside such keys, a cache with TTLs needs no setting.
 """
 
 import re
@@ -9,24 +9,23 @@ from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from gossip.cli.doctor import Finding, warning
+from gossip.cli.doctor import Finding, ok, warning
 from gossip.cli.progress import count
 from gossip.cli.redis_import.keys import Key
 from gossip.store.keys.databases import database_prefix, prefix_of_database
+from gossip.store.keys.sessions import is_session_key
 
-FEW_KEYS, FEW_BYTES = 100, 2**20
-"""Up to these amounts, keys look like flags, counters and version numbers rather than like a cache."""
+_FEW_KEYS, _FEW_BYTES = 100, 2**20
 _MAX_PREFIXES = 100
 """Maximum number of candidate prefixes, to bound memory."""
 
-_SESSION = re.compile(
-    rb"(?i:(?<![a-z])sess(?:ions?)?:)"  # Express, Flask, PHP, Spring
-    rb"|\b_session_id:"  # Rails
-    rb"|\.sessions\.cache(?!d_db)"  # Django; with `cached_db`, the database has them too
-    rb"|cache[-_:]{1,2}(?![0-9a-f]{40})[0-9A-Za-z]{40}$"  # Laravel: the cache's prefix, and an ID that is no SHA-1
-)
 _CACHE_PREFIX = re.compile(rb"(?:(?:[A-Za-z]{0,16}|[0-9])[-_:/.]){0,6}?(?:cache|views|wp)[-_:/.]")
 """Matches a name up to the word that tells a cache. The words before it are short, so the match holds no whole ID."""
+
+
+def are_many(keys: int, total_bytes: int) -> bool:
+    """Returns whether some keys look like a cache by their amount, rather than like flags, counters and versions."""
+    return keys > _FEW_KEYS or total_bytes > _FEW_BYTES
 
 
 @dataclass
@@ -38,18 +37,30 @@ class _Tally:
     with_ttl: int = 0
     sessions: int = 0
     session_bytes: int = 0
+    lasting: int = 0
+    """The keys without a TTL, other than sessions."""
+    lasting_bytes: int = 0
 
     def add(self, size: int, has_ttl: bool, is_session: bool) -> None:
         self.keys += 1
         self.total_bytes += size
         self.with_ttl += has_ttl
-        self.sessions += is_session
-        self.session_bytes += size * is_session
+        if is_session:
+            self.sessions += 1
+            self.session_bytes += size
+        elif not has_ttl:
+            self.lasting += 1
+            self.lasting_bytes += size
 
     @property
     def may_have_cache(self) -> bool:
-        """Whether the keys other than sessions exceed `FEW_KEYS` or `FEW_BYTES`."""
-        return self.keys - self.sessions > FEW_KEYS or self.total_bytes - self.session_bytes > FEW_BYTES
+        """Whether the keys other than sessions are many."""
+        return are_many(self.keys - self.sessions, self.total_bytes - self.session_bytes)
+
+    @property
+    def may_have_lasting_cache(self) -> bool:
+        """Whether the keys that only a setting makes evictable are many."""
+        return are_many(self.lasting, self.lasting_bytes)
 
 
 class Names:
@@ -73,13 +84,18 @@ class Names:
                 prefix = database + match[0]
                 if prefix in self._named_caches or len(self._named_caches) < _MAX_PREFIXES:
                     tallies.append(self._named_caches[prefix])
-        is_session = bool(_SESSION.search(key.name))
+        is_session = is_session_key(key.in_map)
         for tally in tallies:
             tally.add(size, key.ttl_millis is not None, is_session)
 
-    def check(self) -> Iterator[Finding]:
-        """Yields the warnings about CACHE_PREFIXES, or about its absence."""
-        return self._check_setting() if self._configured else self._suggest_setting()
+    @property
+    def may_have_cache(self) -> bool:
+        """Whether there are many keys outside CACHE_PREFIXES that are not named like sessions."""
+        return self._others.may_have_cache
+
+    def check(self, spares_sessions: bool) -> Iterator[Finding]:
+        """Yields the findings about CACHE_PREFIXES, or about its absence."""
+        return self._check_setting() if self._configured else self._suggest_setting(spares_sessions)
 
     def _check_setting(self) -> Iterator[Finding]:
         for prefix, tally in self._configured.items():
@@ -93,14 +109,21 @@ class Names:
         if caches := self._likely_caches():
             yield warning("cache", f"a full map evicts no key outside CACHE_PREFIXES: {self._advice(caches)}")
 
-    def _suggest_setting(self) -> Iterator[Finding]:
+    def _suggest_setting(self, spares_sessions: bool) -> Iterator[Finding]:
         caches, others = self._likely_caches(), self._others
-        risk = "a growing cache evicts sessions and other keys with a TTL"
-        if caches and others.with_ttl > sum(tally.with_ttl for tally in caches.values()):
+        if not others.sessions:
+            if caches and others.with_ttl > sum(tally.with_ttl for tally in caches.values()):
+                risk = "no key is named like a session, so a growing cache evicts any key with a TTL"
+                yield warning("cache", f"{risk}: {self._advice(caches)} with the default EVICTION_POLICY")
+        elif any(tally.may_have_lasting_cache for tally in caches.values()):
+            risk = "a growing cache without TTLs pushes sessions out"
             yield warning("cache", f"{risk}: {self._advice(caches)} with the default EVICTION_POLICY")
-        elif others.sessions and others.may_have_cache:
-            remedy = "if there is one, give it its own database or key prefix, and name that in CACHE_PREFIXES"
-            yield warning("cache", f"{risk}: {remedy}")
+        elif others.may_have_cache and spares_sessions:
+            rule = "while they have room, a full map evicts the other keys with a TTL, also locks and rate limits"
+            yield ok("cache", f"found {count(others.sessions, 'key')} with the name of a session: {rule}")
+        elif others.may_have_cache:
+            remedy = "use the default EVICTION_POLICY, and give the cache TTLs or name it in CACHE_PREFIXES"
+            yield warning("cache", f"with allkeys-lru, a growing cache evicts sessions: {remedy}")
 
     def _likely_caches(self) -> dict[bytes, _Tally]:
         """Returns the prefixes that seem to hold a cache and no sessions. They don't overlap."""

@@ -34,11 +34,12 @@ class KeyGroup:
 
 
 class Kind(NamedTuple):
-    """The properties of a key that decide its attributes in the map."""
+    """The properties of a key that decide its attributes in the map, and the order of eviction."""
 
     value_type: ValueType
     has_ttl: bool
     is_cache_key: bool = False
+    is_session: bool = False
 
 
 @dataclass

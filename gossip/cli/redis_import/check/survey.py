@@ -14,6 +14,7 @@ from gossip.config.settings import Settings
 from gossip.keyspace.policy import CACHED, PolicyOf, policy_by_key
 from gossip.observability.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
+from gossip.store.keys.sessions import is_session_key
 
 _INFO_SECTIONS = "server", "clients", "memory", "persistence", "stats", "replication"
 
@@ -77,7 +78,8 @@ def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int, p
     elif isinstance(size, Obstacle):
         facts.obstacles[size].add(key)
     else:
-        kind = Kind(SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None, policy_of(key.in_map) is CACHED)
+        value_type, has_ttl = SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None
+        kind = Kind(value_type, has_ttl, policy_of(key.in_map) is CACHED, is_session_key(key.in_map))
         facts.stored[kind].add(key, len(key.in_map) + size)
         facts.names.add(key, len(key.in_map) + size)
         if key.type != STRING.name and key.length > MANY_MEMBERS:

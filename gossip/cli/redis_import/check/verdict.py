@@ -8,7 +8,7 @@ Invariants:
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from gossip.cli import DONE, FAILED, NEGATIVE
 from gossip.cli.doctor import OK, WRONG, Finding, ok, warning, wrong
 from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.cache import FEW_BYTES, FEW_KEYS
+from gossip.cli.redis_import.check.cache import are_many
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, KeyGroup, Kind
 from gossip.cli.redis_import.keys import Obstacle
 from gossip.config.settings import Settings
@@ -28,6 +28,7 @@ from gossip.parsing.units import format_size
 from gossip.store.entries.attributes import flags_of
 from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.retention.capacity import CACHE_OVERHEAD, ENTRY_OVERHEAD
+from gossip.store.retention.sparing import session_allowance, spares_sessions
 from gossip.store.table import StoreLimits
 
 UNKNOWN = "unknown"
@@ -91,7 +92,7 @@ def judge(facts: Facts, settings: Settings) -> CheckResult:
         *map(_Advice, _check_keys(facts)),
         *_check_values(facts, settings),
         *totals,
-        *map(_Advice, facts.names.check()),
+        *map(_Advice, facts.names.check(spares_sessions(policy.name, bool(settings.cache_prefixes)))),
     ]
     return CheckResult([each.finding for each in advice], *_conclude(advice))
 
@@ -313,10 +314,13 @@ class _Load(NamedTuple):
     """The bytes that count against MAX_STORE_BYTES: of names, values and attributes."""
     memory_bytes: int
 
+    def share(self, store_bytes: int) -> float:
+        """Returns the fraction of a map with this MAX_STORE_BYTES that the keys take, by bytes or entries."""
+        return max(self.size / store_bytes, self.keys / StoreLimits(store_bytes).entries)
+
     def fill(self, store_bytes: int) -> float:
         """Returns what `Capacity.fill` will be at a node with this MAX_STORE_BYTES."""
-        limits = StoreLimits(store_bytes)
-        return max(self.size / store_bytes, self.keys / limits.entries, self.memory_bytes / limits.memory_bytes)
+        return max(self.share(store_bytes), self.memory_bytes / StoreLimits(store_bytes).memory_bytes)
 
     def describe(self, store_bytes: int) -> str:
         fill = self.fill(store_bytes)
@@ -324,10 +328,11 @@ class _Load(NamedTuple):
         return f"{_size(self.size)} in {count(self.keys, 'key')}, {fill:.0%} of the map{by_number}"
 
 
-def _load_of(groups: Mapping[Kind, KeyGroup], policy: EvictionPolicy) -> _Load:
-    """Returns the room that these keys will take. `policy` is that of the keys outside CACHE_PREFIXES."""
+def _load_of(facts: Facts, policy: EvictionPolicy, selects: Callable[[Kind], bool]) -> _Load:
+    """Returns the room that the selected keys will take. `policy` is that of the keys outside CACHE_PREFIXES."""
     keys = size = evictable = 0
-    for kind, group in groups.items():
+    for kind in filter(selects, facts.stored):
+        group = facts.stored[kind]
         attributes = (CACHED if kind.is_cache_key else policy).make_attributes(int(kind.has_ttl), kind.value_type)
         keys += group.keys
         size += group.total_bytes + group.keys * len(attributes)
@@ -338,37 +343,57 @@ def _load_of(groups: Mapping[Kind, KeyGroup], policy: EvictionPolicy) -> _Load:
 def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_bytes: int) -> Iterator[_Advice]:
     """Judges the total size. `policy` and `value_bytes` are the settings that the nodes will need.
 
-    Cache keys need not fit, because the user has said that they can be computed again.
+    Cache keys need not fit, because the user has said that they can be computed again. Nor need the keys that a full
+    map evicts in order to spare the sessions.
     """
-    total, store_bytes = _load_of(facts.stored, policy), settings.max_store_bytes
+    total, store_bytes = _load_of(facts, policy, lambda _: True), settings.max_store_bytes
     if not total.keys:
         return
-    needed = _load_of({kind: group for kind, group in facts.stored.items() if not kind.is_cache_key}, policy)
+    needed = _load_of(facts, policy, lambda kind: not kind.is_cache_key)
+    sessions = _load_of(facts, policy, lambda kind: kind.is_session and kind.has_ttl)
+    lasting = _load_of(facts, policy, lambda kind: not kind.has_ttl)
+    are_spared = sessions.keys > 0 and spares_sessions(policy.name, bool(settings.cache_prefixes))
+    are_beside_cache = are_spared and facts.names.may_have_cache
     usage = total.describe(store_bytes)
     if settings.cache_prefixes:
         usage += f"; outside CACHE_PREFIXES, {needed.describe(store_bytes)}"
+    elif are_beside_cache:
+        allowance = session_allowance(lasting.share(store_bytes))
+        usage += f"; sessions take {sessions.share(store_bytes):.0%}, and are spared below {allowance:.0%}"
 
-    def room_for(load: _Load) -> tuple[str, str]:
-        """Returns the MAX_STORE_BYTES for this load, as a setting and as a remedy."""
+    def session_fill(size: int) -> float:
+        """Returns the fraction of their allowance that sessions take in a map of this size; infinite without one."""
+        allowance = session_allowance(lasting.share(size)) if are_spared else 0
+        return sessions.share(size) / allowance if allowance else math.inf
+
+    def needed_fill(size: int) -> float:
+        """Returns how full a map of this size is, where 1 means that it loses keys that have to fit."""
+        return min(needed.fill(size), session_fill(size))
+
+    def room_for(fill: Callable[[int], float]) -> tuple[str, str]:
+        """Returns the MAX_STORE_BYTES at which `fill` leaves room to grow, as a setting and as a remedy."""
         advised = StoreLimits().store_bytes
-        while load.fill(advised) > _ADVISED_FILL:
+        while fill(advised) > _ADVISED_FILL:
             advised += 32 * _MIB if advised < _GIB else _GIB
         setting = f"MAX_STORE_BYTES={format_size(advised)}"
-        entry_bytes = min(each.size // each.keys for each in (load, total) if each.keys)
+        entry_bytes = min(each.size // each.keys for each in (needed, total) if each.keys)
         remedy = f"set {setting}, and the sidecar's {_pod_memory(advised, value_bytes, entry_bytes)}"
         if advised > _GIB:
             remedy = f"each pod would hold all of it, so keep the bulk on Redis; or {remedy}"
         return setting, remedy
 
-    setting, remedy = room_for(needed)
+    setting, remedy = room_for(needed_fill)
     # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
-    if needed.fill(store_bytes) >= 1 or (facts.over_limit and value_bytes > store_bytes):
+    if needed_fill(store_bytes) >= 1 or (facts.over_limit and value_bytes > store_bytes):
         yield _Advice(wrong("size", f"{usage}: {remedy}"), setting)
-    elif needed.fill(store_bytes) >= WARN_FROM:
+    elif needed_fill(store_bytes) >= WARN_FROM:
         yield _Advice(warning("size", f"{usage}: for room to grow, {remedy}"))
     elif total.fill(store_bytes) >= 1:
-        _, remedy = room_for(total)
+        _, remedy = room_for(total.fill)
         yield _Advice(warning("size", f"{usage}: a part of the cache is evicted. To avoid that, {remedy}"))
+    elif are_beside_cache and session_fill(store_bytes) >= WARN_FROM:
+        _, remedy = room_for(session_fill)
+        yield _Advice(warning("size", f"{usage}: so that a growing cache evicts none, {remedy}"))
     else:
         yield _Advice(ok("size", usage))
 
@@ -400,7 +425,7 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     shares = f"{keys / all_keys:.0%} of the keys, {size / all_bytes:.0%} of the bytes"
     redis_has = " and ".join(filter(None, (theirs, "an append-only file" if has_aof else "")))
     found = f"none on {count(keys, 'key')}{outside} ({shares})" + (f", and Redis has {redis_has}" if redis_has else "")
-    is_many = keys > FEW_KEYS or size > FEW_BYTES
+    is_many = are_many(keys, size)
     is_large_share = max(keys / all_keys, size / all_bytes) > _SMALL_SHARE
     # An `allkeys-` policy shows that the keys may be lost. Beside an append-only file, it may be a provider's default.
     is_disposable = theirs.startswith("allkeys-") and not has_aof
