@@ -15,8 +15,6 @@ services:
       CLIENT_HOST: 0.0.0.0
       # The Redis port, for other containers of this network: redis://node:6379.
       REDIS_PORT: 6379
-      # If a cache shares the map with sessions, list its prefixes (docs/use/sessions-and-cache.md). Keep the quotes.
-      # CACHE_PREFIXES: "db1:,cache/"
       # Lock and rate-limit libraries need Lua scripts, which are off by default on a port that is open without a token.
       REDIS_SCRIPTS: "on"
       # The memcached port, for other containers of this network: node:11211.

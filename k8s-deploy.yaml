@@ -81,7 +81,6 @@ spec:
             - {name: PEER_ADMISSION, value: discovered}
             - {name: BOOTSTRAP_POLICY, value: strict} # if the map can't be copied, the rollout stalls and keeps it
             - {name: REDIS_PORT, value: "6379"}
-            # - {name: CACHE_PREFIXES, value: "db1:,cache/"} # if a cache shares the map; keep the quotes
           ports: [{name: peers, containerPort: 46747}] # also for probes and metrics
           # Some kubelets mishandle any sidecar with a startup probe: see docs/install/platforms.md#platforms.
           startupProbe: # the application starts when the node has the map

@@ -22,6 +22,7 @@ from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
 from gossip.node import open_node
 from gossip.observability.near_limit import Limit
+from gossip.store.keys.sessions import SESSION_KEYS
 
 DOCS = Path(__file__).parent
 DEPLOY = DOCS.with_name("deploy")
@@ -138,6 +139,7 @@ def tables() -> dict[str, Table]:
         **{f"limits of {topic}": [("what", "limit", "beyond it"), *rows] for topic, rows in LIMITS.items()},
         "limits that warn": [("`limit`", "what is near its limit", "what to do"), *near],
         "shared settings": [("setting", "if two nodes differ"), *SHARED_SETTINGS.items()],
+        "session keys": [("sessions of", "the key"), *((row.frameworks, row.rule) for row in SESSION_KEYS)],
         "routes": routes(),
         "metrics": metrics(),
         "Redis commands": redis_commands(),

@@ -26,8 +26,9 @@ tlsSecretName: ""
 # Size of the map, such as 128Mi. It sets MAX_STORE_BYTES, and the memory in `resources`. Empty changes neither.
 mapSize: ""
 
-# How the keys of your cache begin, each in quotes: ["db1:", "cache/"]. A full map then evicts these, and keeps the
-# sessions. On the command line: --set 'gossipcar.cachePrefixes={db1:,cache/}'.
+# How the keys of your cache begin, each in quotes: ["db1:", "cache/"]. A full map then evicts only these. Sessions
+# beside a cache with TTLs don't need it: see docs/use/sessions-and-cache.md#the-default-or-cache_prefixes.
+# On the command line: --set 'gossipcar.cachePrefixes={db1:,cache/}'.
 cachePrefixes: []
 
 # A JSON file in your chart with the map's initial values, such as flags.json. Include `gossipcar.seedConfigMap` once.

@@ -12,7 +12,6 @@ gossipcar: # deploy/helm/values.yaml lists all values
   readyService: true # if new pods can't reach the old ones, a rollout stalls instead of losing the map
   secretName: gossipcar-peers # create this Secret once, and keep it
   mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes
-  # cachePrefixes: ["db1:", "cache/"] # set it if a cache shares the map with sessions; keep the quotes
   seedFile: flags.json
   managedPrefixes: ["config/", "flags/"] # these keys follow the file, so a change deletes those that it lacks
   env:
