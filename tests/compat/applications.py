@@ -17,9 +17,13 @@ from tests.support.cluster import peers_flag
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import is_listening
+from tests.support.resp import connected
 
 OUTAGE_SECONDS = 1.5
 """Seconds for which a killed sidecar stays down while requests wait for it."""
+
+SMALL_MAP = "--max-store-bytes=256Ki"
+"""Room for a third of 80 pages of 10 kB."""
 
 SERVE = """
 from werkzeug.serving import make_server
@@ -176,6 +180,15 @@ def log_in(url: str, name: str) -> Mapping[str, str]:
 def user(url: str, cookies: Mapping[str, str], seconds: float = 10) -> str:
     """Returns the name of the user whom an application finds in the session of these cookies, or `anonymous`."""
     return requests.get(f"{url}/user", cookies=dict(cookies), timeout=seconds).text
+
+
+def assert_idle_user_outlasts_a_cache(url: str, node: RunningNode) -> None:
+    """Asserts that a log-in survives 80 cached pages of 10 kB, at a node with `SMALL_MAP` and a Redis port."""
+    cookies = log_in(url, "ann")
+    with connected(node.redis_port) as redis:
+        assert {*redis.pipeline([("SETEX", f"page-{number}", 600, bytes(10_000)) for number in range(80)])} == {"+OK"}
+        assert [redis.ask("EXISTS", key) for key in ("page-0", "page-79")] == [0, 1]
+    assert user(url, cookies) == "ann"
 
 
 def assert_crash_goes_unnoticed(pods: Pods, urls: list[str]) -> None:

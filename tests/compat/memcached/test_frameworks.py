@@ -8,8 +8,16 @@ from pathlib import Path
 import pytest
 import requests
 
-from tests.compat.applications import Pods, assert_crash_goes_unnoticed, log_in, user
+from tests.compat.applications import (
+    SMALL_MAP,
+    Pods,
+    assert_crash_goes_unnoticed,
+    assert_idle_user_outlasts_a_cache,
+    log_in,
+    user,
+)
 from tests.compat.memcached.applications import PROGRAMS, application
+from tests.support.nodes import RunningNode
 
 
 class PodsWithApplications(Pods):
@@ -49,6 +57,15 @@ def test_django_logs_out_only_users_who_come_while_the_sidecar_is_down(pods: Pod
     active, idle = log_in(url, "ann"), log_in(url, "bob")
     assert pods.during_crash(lambda: user(url, active)) == ["anonymous"]
     assert user(url, idle) == "bob"
+
+
+@pytest.mark.parametrize("framework", PROGRAMS)
+def test_session_is_spared_without_a_setting(packages: Path, framework: str) -> None:
+    with (
+        RunningNode("--memcached-port=0", "--redis-port=0", SMALL_MAP) as node,
+        application(framework, node, packages) as url,
+    ):
+        assert_idle_user_outlasts_a_cache(url, node)
 
 
 def test_pods_share_cached_pages(pods: Pods) -> None:

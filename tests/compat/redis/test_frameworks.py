@@ -15,8 +15,10 @@ from tests.compat.applications import (
     DJANGO,
     FLASK,
     SERVE,
+    SMALL_MAP,
     Pods,
     assert_crash_goes_unnoticed,
+    assert_idle_user_outlasts_a_cache,
     documented_blocks,
     documented_cache_prefixes,
     documented_settings,
@@ -85,16 +87,20 @@ def test_django_clears_sessions_with_the_cache_unless_the_cache_has_its_own_data
         assert user(shared, cookies) == "anonymous"
 
 
-def small_node(framework: str) -> RunningNode:
-    """Starts a node with the framework's CACHE_PREFIXES, and room for a third of 80 pages of 10 kB."""
-    prefixes = documented_cache_prefixes(framework)
-    return RunningNode("--redis-port=0", "--max-store-bytes=256Ki", f"--cache-prefixes={prefixes}")
+def small_node(prefixes: str = "") -> RunningNode:
+    return RunningNode("--redis-port=0", SMALL_MAP, f"--cache-prefixes={prefixes}")
+
+
+@pytest.mark.parametrize("framework", ["Express", "PHP"])
+def test_session_is_spared_without_a_setting(packages: Path, framework: str) -> None:
+    with small_node() as node, application(framework, node, packages) as url:
+        assert_idle_user_outlasts_a_cache(url, node)
 
 
 CRAWL = """
 def crawl():
     for number in range(80):
-        cache.set(f"page-{number}", "x" * 10_000, 600)
+        cache.set(f"page-{{number}}", "x" * 10_000, {timeout})
     return str([cache.get(key) is not None for key in ("page-0", "page-79")])
 """
 CRAWLED = {
@@ -103,27 +109,38 @@ CRAWLED = {
 }
 
 
-@pytest.mark.parametrize("framework", CRAWLED)
-def test_idle_user_stays_logged_in_while_the_cache_turns_over(framework: str) -> None:
-    with small_node(framework) as node:
+@pytest.mark.parametrize(("framework", "timeout"), [("Django", 600), ("Django", None), ("Flask", 600), ("Flask", 0)])
+def test_idle_user_stays_logged_in_while_the_cache_turns_over(framework: str, timeout: int | None) -> None:
+    """Only a cache without TTLs needs a setting."""
+    with small_node("" if timeout else documented_cache_prefixes(framework)) as node:
         (port,) = free_ports(1)
         blocks = documented_settings(framework, "python", "localhost:6379", node.redis_port)
-        code = CRAWL + CRAWLED[framework].format(settings="".join(blocks)) + SERVE
+        code = CRAWL.format(timeout=timeout) + CRAWLED[framework].format(settings="".join(blocks)) + SERVE
         with running([sys.executable, "-c", code, str(port)], port, framework) as url:
             cookies = log_in(url, "ann")
             assert requests.get(f"{url}/crawl", timeout=60).text == "[False, True]"
             assert user(url, cookies) == "ann"
 
 
-def test_laravel_keeps_sessions_locks_and_rate_limits_through_eviction_and_a_flush() -> None:
+def turn_over_laravel(node: RunningNode, *seconds: str) -> list[str]:
+    """Returns what is left after Laravel has cached many pages, for `seconds` or forever, and after a flush."""
     script = Path(__file__).with_name("programs") / "laravel_full_cache.php"
     (cache_settings,) = documented_blocks("Laravel", "php")
-    with small_node("Laravel") as node:
-        command = [program("php"), str(script), str(node.redis_port), cache_settings]
-        assert subprocess.check_output(command, text=True, timeout=60).splitlines() == [
+    command = [program("php"), str(script), str(node.redis_port), cache_settings, *seconds]
+    return subprocess.check_output(command, text=True, timeout=60).splitlines()
+
+
+def test_laravel_keeps_sessions_locks_and_rate_limits_through_eviction_and_a_flush() -> None:
+    with small_node(documented_cache_prefixes("Laravel")) as node:
+        assert turn_over_laravel(node) == [
             '{"pages":[false,true],"session":"ann","locked":true,"attempts":"1"}',
             '{"pages":[false,false],"session":"ann","locked":true,"attempts":"1"}',
         ]
+
+
+def test_laravel_keeps_only_its_sessions_without_a_setting() -> None:
+    with small_node() as node:
+        assert turn_over_laravel(node, "600")[0] == '{"pages":[false,true],"session":"ann","locked":false,"attempts":0}'
 
 
 def test_php_lacks_the_session_only_while_the_sidecar_is_down(pods: Pods, packages: Path) -> None:

@@ -1,4 +1,4 @@
-"""Django on three nodes whose store is always full: no active user is logged out.
+"""Django on three nodes whose store is always full: no user is logged out.
 
 `SOAK_SECONDS=600 python -m pytest --full tests/compat/redis/test_full_cache.py` runs it for ten minutes.
 """
@@ -80,7 +80,7 @@ def evictions(node: RunningNode) -> int:
     return int(node.stats()["nEvictions"])
 
 
-def test_active_users_stay_logged_in_while_the_cache_turns_over(pods: list[Pod]) -> None:
+def test_users_stay_logged_in_while_the_cache_turns_over(pods: list[Pod]) -> None:
     rng, urls = random.Random(1), [url for _, url in pods]
     idle = log_in(urls[0], "idle")
     users = {f"user-{number}": log_in(rng.choice(urls), f"user-{number}") for number in range(USERS)}
@@ -95,6 +95,6 @@ def test_active_users_stay_logged_in_while_the_cache_turns_over(pods: list[Pod])
         if turn >= 30 and time.monotonic() >= deadline:
             break
     for node, url in pods:
-        assert visit(f"{url}/user", idle) == "anonymous"
+        assert visit(f"{url}/user", idle) == "idle"
         assert evictions(node) > 1_000
         assert "Traceback" not in node.log

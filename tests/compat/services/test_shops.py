@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.compat.applications import OUTAGE_SECONDS, documented_cache_prefixes
+from tests.compat.applications import OUTAGE_SECONDS
 from tests.compat.services.builds import build_go, build_java
 from tests.compat.services.shops import (
     Browser,
@@ -56,9 +56,8 @@ def command(kind: str, tmp_path_factory: pytest.TempPathFactory) -> Command:
 
 @pytest.fixture(scope="module")
 def deployment(kind: str) -> Iterator[Deployment]:
-    """Three nodes with room for a hundred pages."""
-    prefixes = documented_cache_prefixes("Go" if kind == "go" else "Spring")
-    with Deployment(f"--cache-prefixes={prefixes}", "--max-store-bytes=1Mi") as deployment:
+    """Three nodes with room for a hundred pages, anew for each `kind`."""
+    with Deployment("--max-store-bytes=1Mi") as deployment:
         yield deployment
         assert [node.log for node in deployment.nodes if "Traceback" in node.log] == []
 
