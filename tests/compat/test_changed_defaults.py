@@ -7,7 +7,7 @@ import pytest
 import requests
 from pymemcache.client.base import Client
 
-from tests.support.cluster import are_in_sync, cluster, peers_flag, start_node
+from tests.support.cluster import are_in_sync, peers_flag, start_node
 from tests.support.commands import doctor
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
@@ -36,17 +36,11 @@ def doctor_on_settings(node, peer):
     return doctor(*ports, peers_flag([peer.peer_port, node.peer_port]), *FLAGS).about("settings")[1:]
 
 
-def test_doctor_warns_of_a_wait_of_0_that_a_peer_of_this_version_has_set():
-    with cluster([FLAGS, [*FLAGS, "--memcached-wait=0"]]) as (node, peer):
-        (line,) = doctor_on_settings(node, peer)
-    assert line.startswith("warning settings: the peer ")
-
-
-def test_doctor_does_not_warn_of_the_old_default_of_memcached_wait(old_and_new):
+def test_doctor_names_a_peer_that_has_the_old_default_of_memcached_wait(old_and_new):
     old, new = old_and_new
     (line,) = doctor_on_settings(new, old)
-    assert line.startswith("ok settings: the peer ")
-    assert " has MEMCACHED_WAIT=0, and this node all, the defaults of their releases: until the rollout ends," in line
+    assert line.startswith("warning settings: the peer ")
+    assert " has MEMCACHED_WAIT=0, and this node all: " in line
 
 
 def memcached(node):

@@ -161,7 +161,9 @@ class PortCheck:
     def _would_be_stranger(self) -> bool:
         """Returns whether a local node of this cluster accepts only the peers that its discovery lists, and so would
         refuse the `doctor` command's test message from loopback and log a warning."""
-        return self._settings.checks_admission and self.stats.get("cluster") == self._settings.cluster_name
+        settings = self._settings
+        refuses_loopback = settings.checks_admission and not settings.admits_loopback
+        return refuses_loopback and self.stats.get("cluster") == settings.cluster_name
 
     def _may_be_node(self, address: Address, fault: PeerFault) -> bool:
         """Returns whether the program at `address`, which gave no valid reply, may be a node with other settings."""

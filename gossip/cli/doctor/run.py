@@ -187,8 +187,7 @@ def _check_causes(
     Then yields the node's failed commands, which are blamed on the network only if none of these explains them."""
     own_stats = node.stats if node else {}
     for peer, stats in peers.items():
-        version = stats.get("version", "0.15.0")  # later releases tell theirs
-        yield from compare_settings(own, peer, shared_values_in(stats), version)
+        yield from compare_settings(own, peer, shared_values_in(stats))
         yield from check_cpu(peer, stats)
     # Without a ready node, the count is that of the peers that have answered. None may have started yet.
     peer_count = node.peer_count if node and node.peer_count is not None else (len(peers) or None)

@@ -282,8 +282,11 @@ def test_warnings_come_from_the_running_node_and_name_a_node_that_its_peers_lack
 def test_free_ports_are_tried_and_released() -> None:
     client, peer = free_ports(2)
     report = doctor(f"--client-port={client}", f"--peer-port={peer}")
-    assert (report.status, report.lines[-1]) == (0, "2 warnings; no node runs here")
-    assert "anyone who can connect to the peer port" in report.about("security")[0]
+    assert (report.status, report.lines[-1]) == (0, "1 warning; no node runs here")
+    assert report.about("security") == []
+    assert report.about("BOOTSTRAP_POLICY") == [
+        "ok BOOTSTRAP_POLICY: best-effort, the default outside a pod with SERVICE_DNS_NAME"
+    ]
     assert report.about(f"CLIENT_PORT {client}")[0].startswith(f"ok CLIENT_PORT {client}: free at 127.0.0.1")
     assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::"]
     assert report.about("HEALTH_PORT 46748") == []
@@ -403,7 +406,7 @@ def test_wrong_usage_is_status_2() -> None:
 def test_peer_that_is_down() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers=localhost:{port}")
-    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; 1 warning; no node runs here")
+    assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; no node runs here")
     assert report.about("name localhost")[0].startswith("ok name localhost: 127.0.0.1, in ")
     assert report.about(f"peer 127.0.0.1:{port}") == [
         f"wrong peer 127.0.0.1:{port}: nothing listens there: check that the node runs, and that this is its PEER_PORT"
@@ -473,7 +476,7 @@ def test_peers_that_are_other_programs(pair: list[RunningNode]) -> None:
     with TinyServer(serve_page) as web, TinyServer(hang_up) as silent:
         client_port = f"127.0.0.1:{pair[0].client_port}"
         report = doctor(f"--peers={web.address},{silent.address},{client_port}")
-    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; 1 warning; no node runs here")
+    assert (report.status, report.lines[-1]) == (1, "3 things are wrong; no node runs here")
     for address, advice in (web.address, "not the PEER_PORT"), (client_port, "check that this is a node's PEER_PORT"):
         (line,) = report.about(f"peer {address}")
         assert advice in line
@@ -498,7 +501,7 @@ def test_sample_of_many_peers_is_checked() -> None:
     (port,) = free_ports(1)
     report = doctor(f"--peers={','.join(f'127.0.0.{host}:{port}' for host in range(1, 211))}")
     assert report.about("peers") == ["ok peers: checking 200 of 210, chosen at random"]
-    assert report.lines[-1] == "200 things are wrong; 1 warning; no node runs here"
+    assert report.lines[-1] == "200 things are wrong; no node runs here"
 
 
 def test_only_node_gets_a_warning_if_a_successor_could_not_copy_its_map_in_time() -> None:

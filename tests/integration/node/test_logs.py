@@ -28,12 +28,12 @@ def stop(node: RunningNode) -> None:
 
 
 def test_start_logs_the_settings_by_source_and_warns_about_open_ports() -> None:
-    with RunningNode("--max-fields=50", environ={"GOSSIP_INTERVAL": "0.5", "MAX_FIELDS": "60"}) as node:
+    with RunningNode("--max-fields=50", environ={"PEER_ADMISSION": "any", "MAX_FIELDS": "60"}) as node:
         wait_until(lambda: "is up" in node.log)
         flags, environment = events(node.log, "msg=settings")
         (warning,) = events(node.log, "level=warning")
     assert flags == "level=info logger=node msg=settings from=flags CLIENT_PORT=0 PEER_PORT=0 MAX_FIELDS=50"
-    assert environment == "level=info logger=node msg=settings from=environment GOSSIP_INTERVAL=0.5"
+    assert environment == "level=info logger=node msg=settings from=environment PEER_ADMISSION=any"
     assert "anyone who can connect to the peer port can read and write the map" in warning
 
 

@@ -19,7 +19,7 @@ def node() -> Iterator[RunningNode]:
         running.put("secret", b"1")
         yield running
         assert running.get("secret") == b"secret=1\n", "no refused request has changed it"
-        assert running.log.count("level=warning") == running.log.count("connect to the peer port") == 1
+        assert "level=warning" not in running.log
 
 
 def ask(node: RunningNode, method: str, host: str = "localhost", **headers: str) -> requests.Response:

@@ -180,6 +180,9 @@ class Network:
         self._hosts = hosts
         self._cleanup = ExitStack()
         self._carriers: dict[int, subprocess.Popen] = {}
+        (folder / "peer-secret").write_text("the secret of this network")
+        self.secret = {"PEER_SECRET_FILE": str(folder / "peer-secret")}
+        """The setting with which nodes admit each other although discovery doesn't list them."""
         self.dns_address = f"{self._prefix}1"
         self.dns = Dnsmasq(folder, (self._ip, "netns", "exec", self._hub), (self.dns_address,), 53)
 

@@ -75,8 +75,8 @@ def test_stopping_node_with_the_map_blocks_a_node_that_it_refuses(network: Netwo
 def test_node_that_dns_does_not_list_is_known_behind_source_nat(network: Network) -> None:
     network.dns.run(hosts=network.records(0))
     network.hide_source(0, "10.77.0.200")
-    old = network.node(0, {"MY_POD_IP": network.address(0)})
-    new = network.node(1, {"MY_POD_IP": network.address(1)})
+    old = network.node(0, network.secret | {"MY_POD_IP": network.address(0)})
+    new = network.node(1, network.secret | {"MY_POD_IP": network.address(1)})
     wait_until(new.is_ready, what="a node that is ready")
     assert old.put_everywhere("key", b"value") == 1
     assert new.get("key") == b"key=value\n"
@@ -84,10 +84,10 @@ def test_node_that_dns_does_not_list_is_known_behind_source_nat(network: Network
 
 def test_new_node_retries_a_peer_that_a_network_policy_opens_late(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1))
-    old = [network.node(host, {"MY_POD_IP": network.address(host)}) for host in (0, 1)]
+    old = [network.node(host, network.secret | {"MY_POD_IP": network.address(host)}) for host in (0, 1)]
     wait_until(lambda: all(node.is_ready() for node in old), what="nodes that are ready")
     network.drop(1, f"-s {network.address(2)} -p tcp --dport {PEER_PORT}")
-    new = network.node(2, {"MY_POD_IP": network.address(2), "LOG_LEVEL": "debug"})
+    new = network.node(2, network.secret | {"MY_POD_IP": network.address(2), "LOG_LEVEL": "debug"})
     wait_until(lambda: f"{network.address(1)}:{PEER_PORT} is not reachable" in new.log, what="a failed connection")
     network.drop(1)
     wait_until(new.is_ready, what="a node that is ready")

@@ -80,7 +80,7 @@ def test_log_says_when_a_peer_is_found_that_was_not_reachable(network: Network) 
 
 def test_node_joins_when_its_record_appears(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1))
-    cluster = {"CLUSTER_NAME": "one"}
+    cluster = {"CLUSTER_NAME": "one", **network.secret}
     nodes = [network.node(0, cluster), network.node(1, cluster)]
     nodes[0].put("before", b"1")
     wait_for_entries(nodes, {"before": b"1"})
@@ -93,7 +93,7 @@ def test_node_joins_when_its_record_appears(network: Network) -> None:
 
 def test_new_node_gets_writes_before_dns_shows_it_to_the_others(network: Network) -> None:
     network.dns.run(hosts=network.records(0, 1))
-    no_rounds = {"CLUSTER_NAME": "one", "GOSSIP_INTERVAL": "3600"}
+    no_rounds = {"CLUSTER_NAME": "one", "GOSSIP_INTERVAL": "3600", **network.secret}
     nodes = [network.node(host, {**no_rounds, "MY_POD_IP": network.address(host)}) for host in (0, 1)]
     peers = f"{network.address(0)},{network.address(1)}"
     nodes.append(network.node(2, {**no_rounds, "SERVICE_DNS_NAME": "", "PEERS": peers}))

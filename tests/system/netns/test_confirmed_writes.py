@@ -84,7 +84,9 @@ def test_both_sides_of_a_partition_go_on_but_only_one_has_a_majority(network: Ne
 
 def test_only_one_side_has_a_majority_while_dns_lacks_the_new_pods(network: Network) -> None:
     network.dns.run(hosts=network.records(0))
-    alone, *larger = nodes = [network.node(host, {"MY_POD_IP": network.address(host)}) for host in range(3)]
+    alone, *larger = nodes = [
+        network.node(host, network.secret | {"MY_POD_IP": network.address(host)}) for host in range(3)
+    ]
     wait_until(lambda: all(node.put_and_wait("key").peers == 2 for node in nodes), 60, "a cluster")
     cut_off(network, alone, larger)
     wait_until(lambda: not alone.put_and_wait("key").is_slow, SOON, "writes that no longer wait")

@@ -75,8 +75,8 @@ def test_nodes_start_serve_and_stop_without_dns(network: Network) -> None:
 def test_static_peers_given_by_name_delay_neither_clients_nor_gossip(network: Network) -> None:
     network.dns.run(hosts=network.records(0))
     network.dns.silence()
-    network.node(1, {"SERVICE_DNS_NAME": ""})
-    node = network.node(0, {"SERVICE_DNS_NAME": "", "PEERS": f"gossip,{network.address(1)}"})
+    network.node(1, network.secret | {"SERVICE_DNS_NAME": ""})
+    node = network.node(0, network.secret | {"SERVICE_DNS_NAME": "", "PEERS": f"gossip,{network.address(1)}"})
     write_and_read_without_waiting(node, 20)
     wait_until(lambda: int(node.stats()["nOutSyncs"]) >= 6, what="six exchanges with the other peer")
     node.stop()
@@ -100,9 +100,9 @@ def test_new_node_copies_the_map_from_one_of_the_addresses_in_a_truncated_answer
     for address in addresses:
         network.add_address(0, address, 24)
     network.dns.run(hosts=[f"{address} {NAME}" for address in addresses])
-    old = network.node(0, {"SERVICE_DNS_NAME": "", "CLUSTER_NAME": "gossip"})
+    old = network.node(0, network.secret | {"SERVICE_DNS_NAME": "", "CLUSTER_NAME": "gossip"})
     old.put("key", b"value")
     network.drop(1, "-p tcp --sport 53")
-    new = network.node(1)
+    new = network.node(1, network.secret)
     wait_until(new.is_ready, 60, "a node that is ready")
     assert new.get("key") == b"key=value\n"

@@ -18,10 +18,10 @@ def network(tmp_path: Path) -> Iterator[Network]:
         yield network
 
 
-def start_cluster(network: Network, size: int) -> None:
+def start_cluster(network: Network, size: int, environ: dict[str, str] | None = None) -> None:
     """Start a node with a value. When it is ready, DNS also lists the new ones up to this size."""
     network.dns.run(hosts=network.records(0))
-    old = network.node(0)
+    old = network.node(0, environ)
     old.put("key", b"value")
     wait_until(old.is_ready, what="a node that is ready")
     network.dns.hosts(*network.records(*range(size)))
@@ -83,9 +83,9 @@ def test_new_nodes_get_the_map_from_a_node_that_only_they_cannot_call(network: N
 
 
 def test_two_new_nodes_have_each_others_confirmed_writes_before_dns_shows_them(network: Network) -> None:
-    start_cluster(network, 1)
+    start_cluster(network, 1, network.secret)
     with ThreadPoolExecutor() as pool:
-        new = [*pool.map(network.node, (1, 2))]
+        new = [*pool.map(network.node, (1, 2), [network.secret] * 2)]
         assert [*pool.map(first_answer, new)] == [b"key=value\n"] * 2
     for number in range(50):
         for writer, reader in (new, reversed(new)):

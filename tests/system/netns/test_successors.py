@@ -6,7 +6,9 @@ from tests.support.nodes import wait_until
 
 def test_successors_that_dns_lists_late_are_one_cluster_from_their_first_request(network: Network) -> None:
     def start(host, **settings):
-        return network.node(host, {"MY_POD_IP": network.address(host), "GOSSIP_INTERVAL": "1", **settings})
+        return network.node(
+            host, network.secret | {"MY_POD_IP": network.address(host), "GOSSIP_INTERVAL": "1", **settings}
+        )
 
     network.dns.run(hosts=network.records(0), ttl=30)
     last = start(0, WAIT_FOR_SUCCESSOR="on", STOP_SECONDS="10")

@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from gossip import __version__
 from gossip.config.setting_warnings import NodeWarning, find_setting_warnings
 from gossip.config.shared_settings import shared_values
 from gossip.context import Context
@@ -80,7 +79,6 @@ class NodeStatus:
         shared = ",".join(f"{name}:{value}" for name, value in shared_values(self.context.settings).items())
         return {
             "name": self.context.settings.my_pod_name,
-            "version": __version__,
             "sharedSettings": shared,
             **self.context.cpu_limit.stats,
             "failingPeers": self._list_peers(Health.FAILING),
