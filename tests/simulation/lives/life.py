@@ -332,7 +332,8 @@ class Life(logging.Handler):
         self._note(f"machine {machine.name}", "has the right time again")
 
     def _slow_down(self):
-        rate = self._rng.choice([1500, 3000])
+        # A message's size decides its delay here, so a change of the wire format changes the lives with a slow link.
+        rate = self._rng.choice([1650, 3300])
         self._some_machine(f"passes only {rate} bytes a second").bytes_per_second = rate
 
     def _lower_mtu(self):
