@@ -9,7 +9,7 @@ MECHANISMS = "docs/internals/mechanisms.md"
 class Excuse(Enum):
     # For a lost write
     CRASH_OF_LAST_HOLDER = GUARANTEES, "**A write survives its pod's death** only if another pod has it already."
-    STOP_WITHOUT_WAIT = KEEP_THE_MAP, "without `WAIT_FOR_SUCCESSOR=on`: deleting all pods at once"
+    STOP_WITHOUT_WAIT = KEEP_THE_MAP, "With `off`, the map ends with the last pod."
     STOP_DURING_COPY = KEEP_THE_MAP, "if the stopping sidecar is itself still copying the map"
     NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that the new pod hasn't copied by then are lost."
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
