@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from docs.limits import LIMITS
-from gossip.config.settings import SETTINGS, TOPICS, load_settings
+from gossip.config.settings import POD_DEFAULTS, SETTINGS, TOPICS, load_settings
 from gossip.config.shared_settings import SHARED_SETTINGS
 from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
@@ -46,6 +46,7 @@ def settings() -> Iterator[tuple[str, Table]]:
     for setting in SETTINGS:
         topic = TOPICS.get(setting.field, topic)
         default = f"`{setting.default}`" if setting.default else ""
+        default += " outside a pod" if setting.field in POD_DEFAULTS else ""
         allowed = re.sub(r"https://[\w.:]+|::|\*", r"`\g<0>`", setting.type.summary)
         by_topic[f"settings for {topic}"].append((setting.name, default, allowed, setting.description))
     yield from by_topic.items()

@@ -458,8 +458,8 @@ class Settings:
     def may_be_first_unlisted(self) -> bool:
         """Whether a strict node turns best-effort if its Service lists no pod at its start.
 
-        A Service without `publishNotReadyAddresses` lists the first pod only once that is ready. Whoever sets the
-        policy or a ready Service has a Service that lists all pods, so an empty one is a fault.
+        A Service without `publishNotReadyAddresses` lists the first pod only once that is ready. If the policy or
+        READY_DNS_NAME is set, we assume that the Service lists unready pods, too, so an empty answer is a fault.
         """
         return self.is_strict and not (self.ready_dns_name or "bootstrap_policy" in self.explicit)
 

@@ -1,8 +1,8 @@
 """Limits the unsent bytes that the kernel holds for a socket.
 
 Without a limit, Linux buffers up to 4 MiB for each client that reads nothing, and cgroup v2 counts that against the
-container's memory limit. Unlike `SO_SNDBUF`, this limit leaves the bytes in flight alone, and so a distant client's
-throughput.
+container's memory limit. Unlike `SO_SNDBUF`, this limit leaves the bytes in flight alone, so it doesn't slow a
+distant client.
 """
 
 import socket

@@ -20,7 +20,7 @@ class SessionKeys(NamedTuple):
 SESSION_KEYS = (
     SessionKeys(
         "Express and Fastify with connect-redis, Flask, PHP, Spring, scs, Litestar with a store for each namespace",
-        "has the word `sess`, `session` or `sessions` before a colon, also with capitals",
+        "has the word `sess:`, `session:` or `sessions:`, also as `Session:` or `SESSION:`",
         (rb"s(?<![A-Za-z]s)ess(?:ions?)?:", rb"Sess(?:ions?)?:", rb"S(?<![A-Za-z]S)ESS(?:IONS?)?:"),
     ),
     # With `cached_db`, the database has the sessions, too.
@@ -28,7 +28,7 @@ SESSION_KEYS = (
     SessionKeys("Rails", "has `_session_id:`", (rb"_session_id:",)),
     SessionKeys(
         "Laravel",
-        "ends with `cache`, a separator, and 40 letters and digits that are no SHA-1",
+        "ends with `cache`, a separator, and 40 letters and digits that are not all lowercase hex",
         (rb"cache[-_:]{1,2}(?![0-9a-f]{40})[0-9A-Za-z]{40}\Z",),
     ),
     SessionKeys(

@@ -24,7 +24,7 @@ def session_allowance(unevictable_fill: float) -> float:
 
 
 def spares_sessions(eviction_policy: str, has_cache_prefixes: bool) -> bool:
-    """Returns whether these settings spare sessions. Each other choice says itself what may be evicted."""
+    """Returns whether these settings spare sessions. With any others, the user has chosen what to evict."""
     return eviction_policy == "volatile-lru" and not has_cache_prefixes
 
 
