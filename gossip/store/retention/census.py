@@ -115,8 +115,9 @@ class CacheCensus:
         evicted_at, idle_seconds = self._last_early_eviction
         if (seconds_ago := (self._clock.monotonic() - evicted_at) / MICROS) >= REMEMBER_SECONDS:
             return ""
+        kind = "sessions" if self.evicted_sessions else "values with a TTL"
         return (
-            f"the full map has evicted {self._early_evictions:,} values with a TTL soon after their use, so users may "
+            f"the full map has evicted {self._early_evictions:,} {kind} soon after their use, so users may "
             f"have been logged out (the latest {seconds_ago:,.0f} s ago, after {idle_seconds:,.0f} s without use): "
             "raise MAX_STORE_BYTES, or see docs/use/sessions-and-cache.md"
         )

@@ -70,10 +70,14 @@ class SessionSparing:
             return ""
         if self._nodes_of_0_15:
             return "the map is nearly full, and spares no sessions while a node of 0.15 runs: finish the rollout"
+        if self.allowance < MAX_SESSION_SHARE:
+            return (
+                f"values that can't be evicted take {self._capacity.unevictable_fill():.0%} of the map, and leave "
+                "sessions too little room: raise MAX_STORE_BYTES on all nodes, delete such keys, or give them TTLs"
+            )
         return (
-            f"sessions take {self._capacity.share_of(self._lru.sessions):.0%} of a nearly full map, which spares them "
-            f"only below {self.allowance:.0%}: raise MAX_STORE_BYTES on all nodes, shorten their TTL, or delete keys "
-            "that can't be evicted"
+            f"the map is nearly full, and sessions take {self.fill:.0%} of their room: raise MAX_STORE_BYTES on all "
+            "nodes, shorten their TTL, or store none for anonymous visitors"
         )
 
     def on_node_of_0_15(self, node_id: int) -> None:

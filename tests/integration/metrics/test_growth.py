@@ -116,7 +116,7 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         report = doctor_at(nodes[2], size)
         assert "sessions and cached values are pushed out when the map is full" in report.about("store")[0]
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
-        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, and no session is spared")
+        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, so a cache can push out any")
         whole, pages, _, largest = report.about("usage")
         totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
         assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
@@ -145,19 +145,30 @@ def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_r
         report = report_with(sessions=30, at_risk=0, dropped=0)
         assert report.about("sessions") == report.about("store") == report.about("CACHE_PREFIXES") == []
         assert report.about("eviction")[1:] == [
-            "ok eviction: sessions take 60% of their room, so a full map evicts other values first"
+            "ok eviction: sessions take 60% of their room; below 100%, a full map evicts other values first"
         ]
 
         (line,) = report_with(sessions=45, at_risk=1, dropped=0).about("sessions")
-        assert line.startswith(
-            "warning sessions: sessions take 45% of a nearly full map, which spares them only below 50%"
-        )
+        assert line.startswith("warning sessions: the map is nearly full, and sessions take 90% of their room: raise")
         wait_until(lambda: "so it evicts cached values" in node.log, what="the line about evictions")
         assert "drops cached values and sessions" not in node.log
 
         report = report_with(sessions=60, at_risk=1, dropped=1)
-        assert "so users may have been logged out" in report.about("sessions")[0]
+        assert "sessions soon after their use, so users may have been logged out" in report.about("sessions")[0]
         wait_until(lambda: "drops cached values and sessions" in node.log, what="the warning about evictions")
+
+
+def test_doctor_sees_one_small_session_and_names_what_takes_its_room() -> None:
+    size = "--max-store-bytes=8M"
+    with RunningNode("--redis-port=0", size) as node, connected(node.redis_port) as redis:
+        assert redis.ask("SETEX", "sess:1", 3600, "a") == redis.ask("SET", "colour", "blue") == "+OK"
+        report = doctor_at(node, size)
+        assert report.about("CACHE_PREFIXES") == []
+        assert report.about("eviction")[1].startswith("ok eviction: sessions take 0% of their room;")
+
+        assert {redis.ask("SET", f"lasting:{n}", bytes(920_000)) for n in range(8)} == {"+OK"}
+        (line,) = doctor_at(node, size).about("sessions")
+        assert line.startswith("warning sessions: values that can't be evicted take 92% of the map, and leave sessions")
 
 
 def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:

@@ -23,6 +23,11 @@ def error_of(environ: dict[str, str]) -> str:
     [
         ("PEER_SECRET_FILE", b" \n\n", "it has no secrets; write 1 to 16, one per line"),
         ("PEER_SECRET_FILE", SECRET + b"\n" + SECRET[1:], "the secret in line 2 is too short: 15 bytes (minimum 16)"),
+        (
+            "PEER_SECRET_FILE",
+            b"#peers\n" + SECRET,
+            "the secret in line 1 is too short: 6 bytes (minimum 16); if it is a comment, put a space after the #",
+        ),
         ("PEER_SECRET_FILE", (SECRET + b"\n") * 17, "it has 17 secrets; write 1 to 16, one per line"),
         ("PEER_SECRET_FILE", b"x" * 65_537, "it is too long (limit 65536 bytes)"),
         ("CLIENT_TOKEN_FILE", b"", "it has no token; write one per line"),
