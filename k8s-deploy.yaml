@@ -31,6 +31,7 @@ metadata:
   labels: {app.kubernetes.io/name: gossipcar-example}
 spec:
   maxUnavailable: 1 # the map is only in memory, so a drain must leave copies of it
+  unhealthyPodEvictionPolicy: AlwaysAllow # crashing pods don't block a drain; unsafe with WAIT_FOR_SUCCESSOR=off
   selector:
     matchLabels: {app.kubernetes.io/name: gossipcar-example}
 ---
@@ -40,7 +41,7 @@ metadata:
   name: gossipcar-example
   labels: {app.kubernetes.io/name: gossipcar-example, gossipcar: sidecar}
 spec:
-  # One pod can fail while another is replaced; a single one needs WAIT_FOR_SUCCESSOR (docs/operate/keep-the-map.md).
+  # One pod can fail while another is replaced (docs/operate/keep-the-map.md).
   replicas: 3
   strategy:
     type: RollingUpdate
@@ -71,15 +72,12 @@ spec:
           imagePullPolicy: IfNotPresent # or Kubernetes pulls `latest`, although you have built it locally
           restartPolicy: Always # a sidecar: it starts before the application, and stops after it
           terminationMessagePolicy: FallbackToLogsOnError # `kubectl describe` shows why the node has exited
-          env:
+          env: # the node admits only the Service's pods; a secret is safer (docs/operate/security.md)
             - {name: MY_POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: SERVICE_DNS_NAME, value: gossipcar-example.$(MY_POD_NAMESPACE).svc} # the first Service
             - {name: READY_DNS_NAME, value: gossipcar-example-ready.$(MY_POD_NAMESPACE).svc} # the second one
             - {name: CLUSTER_NAME, value: $(MY_POD_NAMESPACE)/gossipcar-example} # each namespace has its own map
             - {name: MY_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}} # so that the node knows itself in DNS
-            # Admits only the Service's pods; a secret is safer (docs/operate/security.md).
-            - {name: PEER_ADMISSION, value: discovered}
-            - {name: BOOTSTRAP_POLICY, value: strict} # if the map can't be copied, the rollout stalls and keeps it
             - {name: REDIS_PORT, value: "6379"}
           ports: [{name: peers, containerPort: 46747}] # also for probes and metrics
           # Some kubelets mishandle any sidecar with a startup probe: see docs/install/platforms.md#platforms.

@@ -34,8 +34,6 @@ spec:
           env:
             - {name: CLIENT_PORT, value: "80"}
             - {name: MAX_STORE_BYTES, value: 4Mi} # enough for settings, presence and limits
-            - {name: WAIT_FOR_SUCCESSOR, value: "on"} # the last pod waits for its replacement
-            - {name: BOOTSTRAP_POLICY, value: strict}
             - {name: PEER_SECRET_FILE, value: /etc/gossipcar/secret}
             - {name: MY_POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: SERVICE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['gossipcar']"}}}
@@ -78,7 +76,7 @@ kind: PodDisruptionBudget
 metadata: {name: greeter-peers}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow # crashing pods don't block a drain; safe only with WAIT_FOR_SUCCESSOR
+  unhealthyPodEvictionPolicy: AlwaysAllow # crashing pods don't block a drain; unsafe with WAIT_FOR_SUCCESSOR=off
   selector: {matchLabels: {app: greeter}}
 ---
 apiVersion: v1

@@ -58,8 +58,6 @@ disabledAlerts: []
 # Settings of the node (docs/reference/settings.md). Add `REDIS_PORT: 6379` or `MEMCACHED_PORT: 11211` for those ports.
 # The ports, the probes and the Service follow PEER_PORT, HEALTH_PORT and PEER_TLS_CERT.
 env:
-  PEER_ADMISSION: discovered
-  BOOTSTRAP_POLICY: strict
   CLIENT_PORT: 80
   MAX_STORE_BYTES: 67108864
 

@@ -17,4 +17,3 @@ gossipcar: # deploy/helm/values.yaml lists all values
   env:
     CLIENT_PORT: 80 # change it, say to 8080, if your application has port 80
     # REDIS_PORT: 6379 # for Redis clients
-    WAIT_FOR_SUCCESSOR: "on" # the last pod keeps the map until its replacement has copied it

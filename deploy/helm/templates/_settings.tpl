@@ -38,10 +38,15 @@
 {{- toJson $settings -}}
 {{- end }}
 
-{{/* Not empty if WAIT_FOR_SUCCESSOR is on. */}}
+{{/* Not empty if WAIT_FOR_SUCCESSOR is on. That is the node's default, unless `env` removes SERVICE_DNS_NAME. */}}
 {{- define "gossipcar.waitsForSuccessor" -}}
-{{- $waits := (.Values.gossipcar.env | default dict).WAIT_FOR_SUCCESSOR | toString | lower -}}
-{{- if has $waits (list "on" "true" "yes" "enabled" "1") }}yes{{ end -}}
+{{- $env := .Values.gossipcar.env | default dict -}}
+{{- $hasService := or (not (hasKey $env "SERVICE_DNS_NAME")) $env.SERVICE_DNS_NAME -}}
+{{- /* The node ignores quotes, spaces and a comment around the word. */ -}}
+{{- $word := $env.WAIT_FOR_SUCCESSOR | toString | lower | splitList "#" | first | regexFind "[a-z0-9]+" -}}
+{{- $isOn := has $word (list "on" "true" "yes" "enabled" "1") -}}
+{{- $isOff := has $word (list "off" "false" "no" "disabled" "0") -}}
+{{- if or $isOn (and $hasService (not $isOff)) }}yes{{ end -}}
 {{- end }}
 
 {{/* A list of prefixes, or one string, as the value of CACHE_PREFIXES. */}}

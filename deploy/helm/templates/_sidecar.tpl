@@ -35,6 +35,14 @@
 {{- $derived := include "gossipcar.derivedSettings" .root | fromJson -}}
 {{- /* Helm runs hooks before it creates the seed's ConfigMap. A pod waits only for the volumes that it mounts. */ -}}
 {{- if .isHook }}{{ $derived = omit $derived "SEED_FILE" "SEED_PREFIX" "MANAGED_PREFIXES" }}{{ end -}}
+{{- $env = mergeOverwrite $env ($values.env | default dict) $derived .env -}}
+{{- /*
+The node's default policy is fully strict only with both Services. Without the ready Service, a node whose Service is
+missing or selects no pod would start with an empty map, and the rollout would go on.
+*/ -}}
+{{- if not (or $env.BOOTSTRAP_POLICY (and $env.SERVICE_DNS_NAME $env.READY_DNS_NAME)) -}}
+  {{- $_ := set $env "BOOTSTRAP_POLICY" "strict" -}}
+{{- end -}}
 {{- $healthPort := include "gossipcar.healthPort" .root -}}
 {{- $probedPort := empty $healthPort | ternary "peers" "health" -}}
 - name: gossipcar
@@ -57,7 +65,7 @@
       valueFrom:
         fieldRef:
           fieldPath: metadata.name
-    {{- range $name, $value := mergeOverwrite $env ($values.env | default dict) $derived .env }}
+    {{- range $name, $value := $env }}
     {{- if not (kindIs "invalid" $value) }}
     - name: {{ $name }}
       {{- /* Helm reads numbers as floats, and without toJson it prints 67108864 as 6.7108864e+07. */}}

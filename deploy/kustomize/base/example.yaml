@@ -7,6 +7,7 @@ metadata:
     app.kubernetes.io/name: gossipcar-example
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app.kubernetes.io/name: gossipcar-example

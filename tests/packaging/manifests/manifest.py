@@ -14,6 +14,7 @@ import pytest
 import yaml
 from kubernetes_validate.utils import all_versions, major_minor
 
+from gossip.config.settings import Settings, load_settings
 from tests.support.nodes import ROOT
 
 KUSTOMIZE = ROOT / "deploy" / "kustomize"
@@ -151,11 +152,16 @@ class Manifest:
             for name, value in self.template["metadata"].get(kind, {}).items()
         }
         for variable in self.node["env"]:
-            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+            value = variable["value"] if "value" in variable else fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             environ[variable["name"]] = re.sub(
                 r"\$\(([A-Z_]+)\)", lambda reference: environ.get(reference[1], reference[0]), str(value)
             )
         return environ
+
+    @property
+    def settings(self) -> Settings:
+        """The node's settings in that pod, with the variable that the kubelet adds. Raises SettingError."""
+        return load_settings({}, {"KUBERNETES_SERVICE_HOST": "10.96.0.1", **self.environ})
 
     def schema_errors(self, versions: list[str] = VERSIONS) -> list[str]:
         return schema_errors(self.documents, versions)

@@ -30,7 +30,7 @@ def quantity(text: str) -> float:
 def _settings(manifest: Manifest) -> Settings:
     """Return the node's settings; the defaults if the manifest's are invalid, which is a violation of its own."""
     try:
-        return load_settings({}, manifest.environ)
+        return manifest.settings
     except SettingError:
         return load_settings({}, {})
 
@@ -53,6 +53,12 @@ def budget_lets_unhealthy_pods_go_only_if_the_last_one_waits(manifest: Manifest)
     lets_go = manifest.budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow"
     if lets_go != _settings(manifest).wait_for_successor:
         yield "the budget needs `unhealthyPodEvictionPolicy: AlwaysAllow` with WAIT_FOR_SUCCESSOR, and only then"
+
+
+def rollout_stalls_if_the_service_lists_no_pod(manifest: Manifest) -> Iterator[str]:
+    settings = _settings(manifest)
+    if not settings.is_strict or settings.may_be_first_unlisted:
+        yield "the node needs READY_DNS_NAME or BOOTSTRAP_POLICY=strict, or it starts with an empty map"
 
 
 def ports_match_settings(manifest: Manifest) -> Iterator[str]:
@@ -250,6 +256,7 @@ def images_have_tags(manifest: Manifest) -> Iterator[str]:
 RULES: tuple[Rule, ...] = (
     selectors_match_labels,
     budget_lets_unhealthy_pods_go_only_if_the_last_one_waits,
+    rollout_stalls_if_the_service_lists_no_pod,
     ports_match_settings,
     resources_are_set,
     memory_limit_fits_a_full_map,

@@ -41,6 +41,7 @@ def test_block_follows_the_rules_for_the_sidecar(pasted):
     applicable = [
         rules.selectors_match_labels,
         rules.budget_lets_unhealthy_pods_go_only_if_the_last_one_waits,
+        rules.rollout_stalls_if_the_service_lists_no_pod,
         rules.ports_match_settings,
         rules.resources_are_set,
         rules.memory_limit_fits_a_full_map,
@@ -59,8 +60,6 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
     assert {name: value for name, value in pasted.environ.items() if name in names} == {
         "CLIENT_PORT": "80",
         "REDIS_PORT": "6379",
-        "WAIT_FOR_SUCCESSOR": "on",
-        "BOOTSTRAP_POLICY": "strict",
         "PEER_SECRET_FILE": "/etc/gossipcar/secret",
         "MY_POD_NAME": "pod-1",  # with `hostname:` or in the host network, the host name is another
         "SERVICE_DNS_NAME": "shop-peers.shop.svc",

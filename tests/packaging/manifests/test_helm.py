@@ -85,14 +85,14 @@ gossipcar:
   secretName: ""
   mapSize: ""
   resources: {limits: {memory: 1Gi}}
-  env: {MAX_STORE_BYTES: 134217728, GOSSIP_INTERVAL: 0.5, REDIS_WAIT: 0, CLUSTER_NAME: "a: b", PEER_ADMISSION: null}
+  env: {MAX_STORE_BYTES: 134217728, GOSSIP_INTERVAL: 0.5, REDIS_WAIT: 0, CLUSTER_NAME: "a: b", CLIENT_PORT: null}
 """)
     manifest = render_release(chart, "shop", f"--values={values}")
     assert manifest.schema_errors() == []
     expected = {"MAX_STORE_BYTES": "134217728", "GOSSIP_INTERVAL": "0.5", "REDIS_WAIT": "0", "CLUSTER_NAME": "a: b"}
     assert expected.items() <= manifest.environ.items()
     assert len(manifest.node["env"]) == len(manifest.environ), "a variable is set twice"
-    assert not {"PEER_ADMISSION", "PEER_SECRET_FILE"} & manifest.environ.keys()
+    assert not {"CLIENT_PORT", "PEER_SECRET_FILE"} & manifest.environ.keys()
     assert (manifest.pod["volumes"], manifest.node.get("volumeMounts")) == (None, None)
     assert manifest.node["resources"] == {"requests": {"cpu": "50m", "memory": "192Mi"}, "limits": {"memory": "1Gi"}}
 
@@ -153,23 +153,58 @@ def test_chart_with_only_the_service_and_default_values_names_its_map_after_the_
 @pytest.mark.parametrize(
     ("sidecar", "options", "waits", "policy"),
     [
-        ("hookSidecar", [], "off", "best-effort"),
-        ("hookSidecar", ["--is-upgrade"], "off", "best-effort"),
-        ("jobSidecar", [], "on", "strict"),
+        ("hookSidecar", [], False, "best-effort"),
+        ("hookSidecar", ["--is-upgrade"], False, "best-effort"),
+        ("jobSidecar", [], True, "strict"),
     ],
 )
 def test_only_hooks_wait_for_no_successor_and_for_no_service(tmp_path, sidecar, options, waits, policy):
     chart = write_chart(tmp_path, HELM_TEMPLATE.replace("gossipcar.sidecar", f"gossipcar.{sidecar}"))
-    environ = render_release(chart, "shop", *options).environ
-    assert (environ["WAIT_FOR_SUCCESSOR"], environ["BOOTSTRAP_POLICY"]) == (waits, policy)
-    assert ("READY_DNS_NAME" in environ) is (policy == "strict")
+    settings = render_release(chart, "shop", *options).settings
+    assert (settings.wait_for_successor, settings.bootstrap_policy) == (waits, policy)
+    assert bool(settings.ready_dns_name) is (policy == "strict")
+
+
+def render_values(chart, folder, values):
+    """`values` are under `gossipcar`, in YAML."""
+    (folder / "own.yaml").write_text(f"gossipcar: {{{values}}}")
+    return render_release(chart, "shop", f"--values={folder}/own.yaml")
 
 
 @pytest.mark.parametrize(
-    ("value", "waits"), [("on", True), ("true", True), ("1", True), ("off", False), ("null", False)]
+    ("values", "policy"),
+    [
+        ("readyService: true", None),
+        ("readyService: false", "strict"),
+        ("readyService: false, env: null", "strict"),
+        ("readyService: false, env: {BOOTSTRAP_POLICY: best-effort}", "best-effort"),
+        ("readyService: false, env: {READY_DNS_NAME: own-ready}", None),
+        ("readyService: true, env: {BOOTSTRAP_POLICY: best-effort}", "best-effort"),
+        ("readyService: true, env: {READY_DNS_NAME: ''}", "strict"),
+        ("readyService: true, env: {SERVICE_DNS_NAME: '', PEERS: own}", "strict"),
+    ],
 )
-def test_budget_keeps_its_selector_and_lets_unhealthy_pods_go_only_if_the_last_one_waits(chart, value, waits):
-    budget = render_release(chart, "shop", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={value}").budget["spec"]
+def test_policy_is_set_only_without_both_services_or_by_the_values(chart, tmp_path, values, policy):
+    rendered = {each["name"]: each.get("value") for each in render_values(chart, tmp_path, values).node["env"]}
+    assert rendered.get("BOOTSTRAP_POLICY") == policy
+
+
+@pytest.mark.parametrize(
+    ("env", "waits"),
+    [
+        ("", True),
+        *((f"WAIT_FOR_SUCCESSOR: {word}", True) for word in ("on", "'on'", "1", "null", "''", "'# off'")),
+        *((f"WAIT_FOR_SUCCESSOR: {word}", False) for word in ("off", "false", "0", "'No'", "Disabled")),
+        ("""WAIT_FOR_SUCCESSOR: ' "OFF" # for Recreate'""", False),
+        ("SERVICE_DNS_NAME: ''", False),
+        ("SERVICE_DNS_NAME: null", False),
+        ("SERVICE_DNS_NAME: '', WAIT_FOR_SUCCESSOR: on", True),
+    ],
+)
+def test_budget_keeps_its_selector_and_lets_unhealthy_pods_go_only_if_the_last_one_waits(chart, tmp_path, env, waits):
+    manifest = render_values(chart, tmp_path, f"env: {{{env}}}")
+    assert manifest.settings.wait_for_successor is waits
+    budget = manifest.budget["spec"]
     assert budget.pop("unhealthyPodEvictionPolicy", None) == ("AlwaysAllow" if waits else None)
     no_jobs = {"key": "batch.kubernetes.io/job-name", "operator": "DoesNotExist"}
     selector = {"matchLabels": {"gossipcar": "shop-shop-peers"}, "matchExpressions": [no_jobs]}

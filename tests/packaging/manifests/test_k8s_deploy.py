@@ -28,6 +28,7 @@ def test_manifest_is_valid_for_all_supported_versions() -> None:
 
 def test_manifest_sets_nothing_to_its_default() -> None:
     assert not {(setting.name, setting.default) for setting in SETTINGS} & load().environ.items()
+    assert not {"BOOTSTRAP_POLICY", "WAIT_FOR_SUCCESSOR"} & load().environ.keys()  # a pod has other defaults
 
 
 def test_schemas_detect_mistakes() -> None:
@@ -44,13 +45,13 @@ def test_duplicate_key_is_an_error() -> None:
 
 NAME = "app.kubernetes.io/name"
 READY = "ready_service_lists_the_ready_pods_with_the_sidecar"
+BUDGET = "budget_lets_unhealthy_pods_go_only_if_the_last_one_waits"
 SECRET = {"name": "key", "secret": {"secretName": "key", "defaultMode": 0o440}}
 VIOLATIONS: list[tuple[str, Change]] = [
     ("selectors_match_labels", lambda m: m.service["spec"]["selector"].update({NAME: "other"})),
-    (
-        "budget_lets_unhealthy_pods_go_only_if_the_last_one_waits",
-        lambda m: m.budget["spec"].update(unhealthyPodEvictionPolicy="AlwaysAllow"),
-    ),
+    (BUDGET, lambda m: m.budget["spec"].pop("unhealthyPodEvictionPolicy")),
+    (BUDGET, lambda m: m.node["env"].append({"name": "WAIT_FOR_SUCCESSOR", "value": "off"})),
+    ("rollout_stalls_if_the_service_lists_no_pod", lambda m: m.node["env"].pop(2)),  # READY_DNS_NAME
     ("ports_match_settings", lambda m: m.service["spec"]["ports"][0].update(port=80)),
     ("ports_match_settings", lambda m: m.node["env"].append({"name": "PEER_PORT", "value": "4000"})),
     ("resources_are_set", lambda m: m.app["resources"]["limits"].update(memory="64MB")),

@@ -52,7 +52,7 @@ def test_node_gets_the_prefixes_of_the_page_on_sessions(install, tmp_path):
         "Helm": text + HELM_PREFIXES,
     }
     environ = render(edited[install], tmp_path)
-    assert (environ["CACHE_PREFIXES"], environ["WAIT_FOR_SUCCESSOR"]) == ("db1:,cache/", "on")
+    assert (environ["CACHE_PREFIXES"], environ["CLIENT_PORT"]) == ("db1:,cache/", "80")
 
 
 def test_block_mounts_the_seed_file_where_the_node_reads_it():

@@ -64,8 +64,8 @@ class Install:
 class Block(Install):
     """The block of docs/install/kubernetes.md, in a Deployment with Kubernetes' default strategy."""
 
-    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "on", cpu_limit: str = "") -> None:
-        """`waits` is WAIT_FOR_SUCCESSOR."""
+    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "", cpu_limit: str = "") -> None:
+        """`waits` is WAIT_FOR_SUCCESSOR; empty leaves it unset."""
         template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [_APP]}}
         spec = {"replicas": 3, "selector": {"matchLabels": {"app": self.name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": self.name}, "spec": spec}
@@ -73,7 +73,8 @@ class Block(Install):
         if tls:
             paste_tls(documents[0])
         (node,) = documents[0]["spec"]["template"]["spec"]["initContainers"]
-        next(variable for variable in node["env"] if variable["name"] == "WAIT_FOR_SUCCESSOR")["value"] = waits
+        if waits:
+            node["env"].append({"name": "WAIT_FOR_SUCCESSOR", "value": waits})
         if tls_mode:
             node["env"].append({"name": "PEER_TLS_MODE", "value": tls_mode})
         if cpu_limit:
@@ -93,9 +94,9 @@ class Chart(Install):
         self._tls_values.write_text(TLS_VALUES)
         self._options = options
 
-    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "on", cpu_limit: str = "") -> None:
-        """Starts a rollout. `waits` is WAIT_FOR_SUCCESSOR."""
-        options = [*self._options, "--reset-values", f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"]
+    def apply(self, tls: bool = False, tls_mode: str = "", cpu_limit: str = "") -> None:
+        """Starts a rollout."""
+        options = [*self._options, "--reset-values"]
         options += [f"--set=gossipcar.env.PEER_TLS_MODE={tls_mode}"] if tls_mode else []
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []

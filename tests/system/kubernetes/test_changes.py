@@ -55,6 +55,9 @@ def test_drained_machine(application: Application) -> None:
 
 @pytest.mark.release
 def test_pods_share_their_writes_when_the_deployment_is_applied_again(application: Application) -> None:
+    # Otherwise, the old pods would hand their map over, and the new ones would not start by themselves.
+    application.run("set", "env", f"deployment/{NAME}", "-c", "gossipcar", "WAIT_FOR_SUCCESSOR=off")
+    application.wait()
     application.run("delete", f"deployment/{NAME}")
     application.apply()
     application.wait()

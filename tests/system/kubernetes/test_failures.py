@@ -15,7 +15,7 @@ from pathlib import Path
 for process in Path("/proc").glob("[0-9]*"):
     try:
         environ = (process / "environ").read_bytes().split(b"\\0")
-        if b"HOSTNAME={pod}" in environ and b"BOOTSTRAP_POLICY=strict" in environ:
+        if b"HOSTNAME={pod}" in environ and b"REDIS_PORT=6379" in environ:
             os.kill(int(process.name), signal.SIGKILL)
     except OSError:
         pass

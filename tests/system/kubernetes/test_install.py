@@ -177,7 +177,8 @@ def test_evicting_the_old_pods_of_a_stalled_rollout_leaves_no_deadlock(tmp_path)
         namespace = Namespace(application, tmp_path)
         namespace.deploy_without_sidecar("shop", replicas=3)
         path = tmp_path / "shop" / "kustomization.yaml"
-        with_secret = path.read_text().replace('value: "on"', 'value: "off"')
+        edit(path, 'CLIENT_PORT, value: "80"', 'WAIT_FOR_SUCCESSOR, value: "off"')
+        with_secret = path.read_text()
         path.write_text(with_secret.replace("  - gossipcar/secret\n", ""))
         namespace.shell(f"{CREATE_SECRET}\n{APPLY}", "shop")
         namespace.wait("shop")
@@ -209,6 +210,7 @@ def test_node_in_another_namespace_can_neither_read_nor_write(namespace):
         for service, home in maps.items():
             settings = {"SERVICE_DNS_NAME": f"{service}.{home}.svc", "CLUSTER_NAME": f"{home}/{service}"}
             settings["CLIENT_PORT"] = "8080"  # this pod may not open port 80
+            settings["BOOTSTRAP_POLICY"] = "best-effort"  # a strict node that is refused never turns ready
             container = {"name": "gossipcar", "image": "gossipcar:latest", "imagePullPolicy": "IfNotPresent"}
             container["env"] = [{"name": name, "value": value} for name, value in settings.items()]
             container["readinessProbe"] = {"httpGet": {"path": "/readyz", "port": 46747}, "periodSeconds": 1}

@@ -18,6 +18,8 @@ spec:
                   fieldPath: metadata.annotations['gossipcar-ready-service']
             - name: READY_DNS_NAME
               value: $(GOSSIPCAR_READY_SERVICE).$(MY_POD_NAMESPACE).svc
+            - name: BOOTSTRAP_POLICY # with READY_DNS_NAME, the default is as strict as the value of `sidecar`
+              $patch: delete
   jobTemplate:
     spec:
       template: *template

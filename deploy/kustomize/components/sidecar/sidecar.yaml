@@ -42,8 +42,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            - name: PEER_ADMISSION
-              value: discovered
+            # With the default policy and no ready Service, a node whose Service lists no pod starts with an empty map.
+            # With this line, a Service that is missing or selects no pod stalls the rollout. `ready-service` removes it.
             - name: BOOTSTRAP_POLICY
               value: strict
             - name: CLIENT_PORT

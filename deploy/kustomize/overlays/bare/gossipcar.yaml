@@ -19,6 +19,7 @@ metadata:
   name: gossipcar
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow # crashing pods don't block a drain; unsafe with WAIT_FOR_SUCCESSOR=off
   selector:
     matchLabels:
       gossipcar: sidecar
