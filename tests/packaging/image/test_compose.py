@@ -40,6 +40,10 @@ def test_five_containers_form_a_cluster_until_compose_down(engine: Engine, image
         engine.run(PUT.command)
         wait_until(lambda: engine.run(GET.command) == GET.output, what="the value at another node")
         ids = engine.run("docker ps -q").split()
+        logs = [engine.run(f"docker logs {container} 2>&1") for container in ids]
+        assert ["msg=settings" in log for log in logs] == [True] * 5
+        warnings = [line for log in logs for line in log.splitlines() if "level=warning" in line]
+        assert [line for line in warnings if "stranger refused" in line] == []
         read_only = engine.run(f"docker inspect --format '{{{{.HostConfig.ReadonlyRootfs}}}}' {' '.join(ids)}")
         assert read_only.split() == ["true"] * 5
     finally:
