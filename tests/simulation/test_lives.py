@@ -46,8 +46,6 @@ RARE_LIVES = {
     901: "needless verdict",  # a stale pod turns stale once more within the same sync, and removes nothing more
     1281: "resurrection",  # a clock that was set back has made the map look like another one to two paused pods
     1491: "resurrection",  # two pods turn stale together, and get the value back from a new pod that has copied it
-    1798: "resurrection",  # the writer is paused just after its write, and before a sync counts again
-    2065: "resurrection",  # a stale pod keeps what its cut-off predecessor wrote after its last sync
 }
 """The lives that meet a limit of "Stale nodes" or "Wrong clocks" in Mechanisms, in a way that `checks.py` can't
 follow. Each but the first has TOMBSTONE_TTL=10."""
