@@ -71,9 +71,10 @@ def touch(items: Items, command: Command, _: bytes) -> Reply:
 
 
 def delete(items: Items, command: Command, _: bytes) -> Reply:
-    """Handles `delete`."""
-    items.delete(command.key)
-    return (b"DELETED\r\n",)
+    """Handles `delete`, and counts its hit or miss for `stats`."""
+    had_value = items.delete(command.key)
+    items.outcomes.counts.add("delete_hits" if had_value else "delete_misses")
+    return (b"DELETED" if had_value else NOT_FOUND, b"\r\n")
 
 
 def flush(items: Items, command: Command, _: bytes) -> Reply:
@@ -182,7 +183,7 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"incr": _change(arguments.add, partial(add, sign=1), INCREMENT),
     b"decr": _change(arguments.add, partial(add, sign=-1), INCREMENT),
     b"touch": _change(arguments.touch, touch, IN_PLACE),
-    b"delete": _change(arguments.delete, delete, CHECKED),
+    b"delete": CommandSpec(arguments.delete, delete, CHECKED, accepts_noreply=True),
     b"flush_all": CommandSpec(arguments.flush, flush, READ_WRITE, accepts_noreply=True, is_flush=True, is_slow=_always),
     b"version": CommandSpec(arguments.other, _constant_reply(_VERSION), effect=NONE),
     b"verbosity": CommandSpec(arguments.verbosity, _constant_reply(*_OK_REPLY), accepts_noreply=True, effect=NONE),

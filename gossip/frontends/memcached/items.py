@@ -348,12 +348,14 @@ class Items:
 
         return self._update(key, change, NOT_FOUND)
 
-    def delete(self, key: bytes, cas: int | None = None) -> None:
-        """Deletes a value. Raises CommandError if the key is missing, or if `cas` is given and is not its CAS ID."""
+    def delete(self, key: bytes, cas: int | None = None) -> bool:
+        """Deletes a key, and returns whether it had a value. Raises CommandError if `cas` is not the value's CAS ID.
+
+        A miss raises nothing, because an atomic command that fails is undone, and would lose its blind tombstone.
+        """
         condition = None if cas is None else lambda entry: entry is None or cas_id(entry) == cas
         try:
-            if not self._keyspace.delete([key], condition):
-                raise CommandError(NOT_FOUND)
+            return self._keyspace.delete([key], condition) > 0
         except ConditionFailed:
             raise CommandError(EXISTS) from None
 

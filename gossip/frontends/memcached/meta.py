@@ -168,8 +168,8 @@ def _delete(items: Items, command: Command, _: bytes) -> Reply:
     cas = command.numeric_options.get(b"C")
     if b"I" in command.options:
         items.make_stale(command.key, command.numeric_options.get(b"T"), cas)
-    else:
-        items.delete(command.key, cas)
+    elif not items.delete(command.key, cas):
+        return (_CODES[NOT_FOUND], _returned(command), b"\r\n")
     return () if command.is_quiet else _respond(command)
 
 

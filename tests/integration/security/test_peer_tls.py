@@ -335,6 +335,7 @@ def test_doctor_and_log_name_the_next_step(authority, mode, warning):
     with RunningNode(*flags) as node:
         report = doctor(*flags, f"--client-port={node.client_port}", f"--peer-port={node.peer_port}")
         assert report.about("security") == ([f"warning security: {warning}"] if warning else [])
+        wait_until(lambda: "node is up" in node.log, what="the last line of the start")
         assert (str(warning) in node.log) is bool(warning)
 
 

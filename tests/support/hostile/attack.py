@@ -63,6 +63,7 @@ class Attack:
             peak.write("5")
         self._mib_before = memory_mib(self._node, "VmRSS")
         self._lines_before = len(self._node.log.splitlines())
+        self._began = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         self._reader.start()
         return self
 
@@ -112,6 +113,11 @@ class Attack:
                 assert answer.status_code == 201
             wait_until(partial(holds, target, key), TIMEOUT_SECONDS, f"{key!r} at the other node")
 
+    def _is_earlier(self, line: str) -> bool:
+        """Whether a line sums up only warnings of earlier attacks. The node writes such lines once a minute."""
+        summary = re.search(r" last=(\S+)$", line)
+        return summary is not None and summary[1] < self._began
+
     def _check_limits(self) -> None:
         if self._failure:
             raise self._failure
@@ -119,7 +125,7 @@ class Attack:
         assert_below(self._max_latency, MAX_READ_SECONDS, "seconds that a read took")
         assert_below(self._max_cpu_seconds, baseline_cpu_seconds(), "CPU seconds of the node while a read waited")
         assert_below(mib, self._max_mib, "MiB of growth of the peak memory")
-        lines = self._node.log.splitlines()[self._lines_before :]
+        lines = [line for line in self._node.log.splitlines()[self._lines_before :] if not self._is_earlier(line)]
         assert len(lines) <= MAX_LOG_LINES, lines
         assert "Traceback" not in self._node.log
         assert max(map(len, lines), default=0) < 1000
