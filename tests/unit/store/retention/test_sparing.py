@@ -65,7 +65,7 @@ def test_large_value_evicts_sessions_instead_of_itself():
     assert (kept(store, [b"report"]), kept(store, sessions)) == ([b"report"], sessions[10:])
 
 
-def test_sessions_are_as_evictable_as_before_so_unevictable_values_may_fill_the_map():
+def test_sessions_stay_evictable_so_unevictable_values_may_fill_the_map():
     store = make_store(1, SMALL)
     sessions = write(store, b"sess:", 40)
     flags = write(store, b"flags/", 100, attributes=b"")
