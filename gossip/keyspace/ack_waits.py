@@ -23,10 +23,10 @@ from gossip.sync.push.wait_setting import WaitSetting
 class AckWaits:
     """The writes of one client that wait for acks, oldest first. Only one thread uses it at a time."""
 
-    def __init__(self, record: WriteRecord, wanted: WaitSetting, seconds: float) -> None:
+    def __init__(self, record: WriteRecord, seconds: float) -> None:
         """`seconds` is the timeout of each message, so a large write fails only if the peers stop making progress."""
         self._record = record
-        self._wanted = wanted
+        self._wanted = record.wait
         self._seconds = seconds
         self._sent: deque[tuple[PendingWrite, int]] = deque()
         """Each message that waits for acks, with the number of writes in it."""
@@ -43,6 +43,13 @@ class AckWaits:
         if not self.unsent_writes:
             self._unsent_deadline = time.monotonic() + self._seconds
         self.unsent_writes += 1
+
+    def add_unanswered(self) -> None:
+        """Notes that the client reads no reply to the write that it has just made, so there is nothing to delay."""
+        if self.unsent_writes:
+            self._record.claim()  # it travels together with the client's earlier writes
+        else:
+            self._record.mark_unacked()
 
     def send(self, on_done: Callable[[], object] | None = None) -> None:
         """Sends the unsent writes to the peers, unless they need batches. Returns at once.

@@ -12,6 +12,7 @@ from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.keyspace.write_record import WriteRecord
 from gossip.store.store import Store
 from gossip.sync.layer import SyncLayer
+from gossip.sync.push.wait_setting import MAJORITY
 
 
 class KeyspaceLayer:
@@ -23,10 +24,11 @@ class KeyspaceLayer:
         self.replica = ReplicaKeyspace(store, reads, sync.blind_deletes, locks)
         self.atomic = AtomicCommands(store, locks, sync, context.metrics, context.rng)
         self.executor = executor = Executor(self.replica, self.atomic, reads, sync.peers, settings.atomic_counters)
-        self.new_write_record = partial(WriteRecord, store, sync.replicator.replicate, lambda: sync.peers.view().size)
+        self.new_write_record = partial(WriteRecord, store, sync.replicator.replicate, sync.peers)
         ask_peers = partial(sync.client.ask_stats, settings.cluster_name, store.node_id)
         self.protection = Protection(store, settings, ask_peers)
-        self.converter = Converter(store, executor, self.new_write_record(), self.protection, settings.gossip_interval)
+        record = self.new_write_record(MAJORITY)
+        self.converter = Converter(store, executor, record, self.protection, settings.gossip_interval)
 
     def tick(self) -> None:
         """Does one second's upkeep."""

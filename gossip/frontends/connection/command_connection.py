@@ -81,9 +81,9 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
         self._loop_tally = server.requests.of_this_thread
         self._call = Call(0.0)
         """The current command's label, keys and start time, for metrics and the access log."""
-        record = port.services.new_write_record()
+        record = port.services.new_write_record(port.wait)
         self._executor = executor = port.services.executor.for_client(
-            Client(port.wait, record, port.report_missing_acks, lambda: self._waiting.await_acks())
+            Client(record, port.report_missing_acks, lambda: self._waiting.await_acks())
         )
         self._keyspace = executor.replica_for(NONE)
         """The local replica, for the handlers of the commands that `await_access` has allowed."""

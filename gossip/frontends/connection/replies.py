@@ -92,10 +92,9 @@ class Replies:
         self._tally = tally
         """The request metrics of the thread that is serving the connection now."""
         self.record = record
-        self._writes_seen = 0
         self.held: deque[_Held] = deque()
         """The reply of the oldest write that waits for acks, and all replies after it."""
-        self.acks = AckWaits(record, port.wait, WAIT_SECONDS)
+        self.acks = AckWaits(record, WAIT_SECONDS)
         """The writes whose replies are held."""
         self._input_bytes = 0
         """Bytes that the client has sent since its replies began to wait for peers to ack its writes."""
@@ -110,25 +109,17 @@ class Replies:
         `status` is the equivalent HTTP status. Without a `call`, the chunks are other output, such as a pub/sub
         message.
         """
-        if self.record.count != self._writes_seen and call and self._needs_acks(call):
-            self._hold(chunks, call, status, is_write=True)
-        elif self.held:
+        if self.record.needs_acks and call:
+            if call.wants_acks:
+                self._hold(chunks, call, status, is_write=True)
+                return
+            self.acks.add_unanswered()
+        if self.held:
             self._hold(chunks, call, status, is_write=False)
         else:
             self._output.add(chunks)
             if call:
                 self.count_and_log(call, status, chunks)
-
-    def _needs_acks(self, call: Call) -> bool:
-        """Whether the reply to `call`, a command that has just written, must wait for acks from peers."""
-        self._writes_seen = self.record.count
-        if self.held and call.wants_acks:
-            return True
-        if self.acks.unsent_writes:
-            # This write gets no reply (`noreply`), so there is nothing to hold back. It goes to the peers together with
-            # the client's earlier writes that are not sent yet.
-            return False
-        return self._executor.needs_acks(call.wants_acks)
 
     def _hold(self, chunks: Sequence[Chunk], call: Call | None, status: int, is_write: bool) -> None:
         size = sum(map(len, chunks))

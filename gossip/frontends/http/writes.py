@@ -156,8 +156,8 @@ class Write:
         """Whether the response waits for acks."""
         if self.waits:
             wanted, seconds = _parse_wait(WAIT.text(parameters), ACK_TIMEOUT.text(parameters))
-            record, unacked = services.new_write_record(), services.metrics.unacked_writes
-            client = Client(wanted, record, lambda writes, _: unacked.add("http", writes), ack_seconds=seconds)
+            record, unacked = services.new_write_record(wanted, is_http=True), services.metrics.unacked_writes
+            client = Client(record, lambda writes, _: unacked.add("http", writes), ack_seconds=seconds)
             self._executor = services.executor.for_client(client)
         self.replica = self._executor.replica_for(self._effect)
         """The local replica, only for reading."""

@@ -149,7 +149,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         return values(self._items.read((key,)), with_cas=False)
 
     def _set(self, key: bytes, value: bytes, flags: int, exptime: int) -> Reply:
-        self._executor.overwrite(key, self._items.write, (key, value, flags, exptime))
+        self._items.write(key, value, flags, exptime)
         return STORED_REPLY
 
     def _read_many(self, batches: Callable[[], Iterator[Line]]) -> Reply:

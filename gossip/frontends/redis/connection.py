@@ -130,8 +130,6 @@ class RedisConnection(CommandConnection[Request, Reply]):
                 label, handler, args = "set", strings.setex, (database, name, ttl, value, unit.upper(), "set")
             case _:
                 return None
-        if self._executor.may_fill:
-            return label, self._executor.overwrite, (database.prefix + name, handler, args), name
         return label, handler, args, name
 
     def _look_up(self, request: Request) -> tuple[CommandSpec, Args]:

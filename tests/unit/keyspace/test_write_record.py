@@ -1,6 +1,7 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
 from itertools import chain
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,6 +9,8 @@ from gossip.keyspace.write_record import WriteRecord
 from gossip.sync.push.acks import Acks, PendingWrite
 from gossip.sync.push.wait_setting import ALL
 from tests.support.fakes import make_store
+
+TWO_PEERS = SimpleNamespace(is_alone=lambda: False, view=lambda: SimpleNamespace(size=2))
 
 
 class Cluster:
@@ -18,7 +21,7 @@ class Cluster:
         self.sent: list[list[bytes]] = []
         self.misses = 0
         self.store = make_store()
-        self.record = WriteRecord(self.store, self._replicate, lambda: 2)
+        self.record = WriteRecord(self.store, self._replicate, TWO_PEERS, ALL)
 
     def _replicate(self, write: PendingWrite) -> None:
         self.sent.append(sorted(write.keys))

@@ -1,0 +1,56 @@
+"""The acks that the reply to a plain write needs: the one table, for HTTP, Redis and memcached.
+
+A reply waits only for what another pod could miss with harm. So each write reports its `WriteKind` to the client's
+`WriteRecord`, which looks the kind up here. A command that has written nothing reports nothing, and needs no acks. An
+atomic command's reply always follows its commit (`gossip.atomic`).
+
+A *fill* is a plain, unconditional write of one cache key (`policy.py`) that has no value at this node, so the peers
+have no older value that it must replace. A delete at a peer finds the fill by its reservation. With a number as the
+wait setting, deletes reserve nothing, so fills wait.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+
+from gossip.sync.push.wait_setting import ALL, MAJORITY, NO_WAIT, WaitSetting
+
+
+class WriteKind(Enum):
+    """What a write has done. The value describes it in the manual."""
+
+    FILL = "a plain `SET` of a missing [cache key](../use/sessions-and-cache.md)"
+    CHANGE = "any other write or delete"
+
+
+# Looking a member up in its enum is too slow for the fast paths.
+FILL, CHANGE = WriteKind
+
+
+class Writer(Enum):
+    """A client's protocol and wait setting, as far as they decide which of its writes wait."""
+
+    PORT_WITH_ALL = auto()
+    PORT_WITH_MAJORITY = auto()
+    PORT_WITH_NUMBER = auto()
+    HTTP = auto()
+    """A request with `wait=`, which asks for the acks of this very write."""
+
+
+# fmt: off
+AWAITED_KINDS: Mapping[Writer, frozenset[WriteKind]] = {
+    Writer.PORT_WITH_ALL:      frozenset({CHANGE}),
+    Writer.PORT_WITH_MAJORITY: frozenset({CHANGE}),
+    Writer.PORT_WITH_NUMBER:   frozenset({CHANGE, FILL}),
+    Writer.HTTP:               frozenset({CHANGE, FILL}),
+}
+# fmt: on
+"""The kinds of write whose reply needs the acks that the wait setting asks for. The others need none."""
+
+_PORT_WRITERS = {ALL: Writer.PORT_WITH_ALL, MAJORITY: Writer.PORT_WITH_MAJORITY}
+
+
+def awaited_kinds(wait: WaitSetting, is_http: bool) -> frozenset[WriteKind]:
+    """Returns the kinds of write for whose acks a client with this wait setting waits."""
+    if wait == NO_WAIT:
+        return frozenset()
+    return AWAITED_KINDS[Writer.HTTP if is_http else _PORT_WRITERS.get(wait, Writer.PORT_WITH_NUMBER)]
