@@ -1,7 +1,10 @@
 """How a command uses the map (its effect), and its other traits. From these, `executor.py` decides how it runs."""
 
+from collections.abc import Mapping
 from enum import IntEnum, auto
 from typing import NamedTuple
+
+from gossip.clock import UnixMicros
 
 
 class Effect(IntEnum):
@@ -56,6 +59,8 @@ class Traits(NamedTuple):
     """Whether the client's next command may depend on the result, as on a SELECT within a transaction."""
     held_bytes: int = 0
     """Memory that the command holds until it is answered, beyond its own arguments: the commands of a transaction."""
+    new_expiries: Mapping[bytes, UnixMicros] | None = None
+    """The expiry that the command gives each key, if it writes nothing else, and no option can refuse an extension."""
 
 
 PLAIN, SCRIPT, SHOWS_VERSION = Traits(), Traits(is_script=True), Traits(shows_version=True)

@@ -1,7 +1,7 @@
 """How a command runs: its *mode*. The command's effect and the client's wait setting choose it, by `modes_for`.
 
-An effect says what a command does to its keys, and never changes. A mode says how the executor keeps it from colliding
-with other commands.
+An effect says what a command may do to its keys, by its arguments. A mode says how the executor keeps it from colliding
+with other commands. `Executor._mode_of` has the cases in which the keys' values decide, too.
 """
 
 from dataclasses import dataclass

@@ -16,7 +16,7 @@ from gossip.frontends.redis.resp.replies import (
     size_of,
 )
 from gossip.frontends.redis.session import Session
-from gossip.keyspace.effect import IN_PLACE, READ
+from gossip.keyspace.effect import PLAIN, READ, Traits
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.pending import Pending
@@ -42,8 +42,6 @@ class CommandRunner:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
         executor.await_access(effect)  # the estimate may read the keys
-        if command.is_renewal and command.is_renewal(database, args):
-            effect = IN_PLACE  # saves the reservation's round trip, as in each request of Spring Session
         work = command.argument_work(args)
         if command.value_work:
             value_work = command.work_on_values(database, args, work)
@@ -60,7 +58,9 @@ class CommandRunner:
         if executor.is_direct(effect, len(names)):
             assert command.run
             return command.run(database, *args)
-        return executor.run(partial(self._call_on, command, args), database.keys(names), effect, is_slow)
+        keys, expiry = database.keys(names), command.new_expiry and command.new_expiry(database, args)
+        traits = Traits(new_expiries=dict.fromkeys(keys, expiry)) if expiry else PLAIN
+        return executor.run(partial(self._call_on, command, args), keys, effect, is_slow, traits)
 
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:
         """Acquires the memory that a command will need. Blocks, or raises NeedsThread or WriteRefused."""

@@ -157,6 +157,7 @@ class TransactionRunner:
             uses_all_keys=plan.uses_all_keys,
             changes_session=not transaction.uses_only_keys,
             held_bytes=self.size,
+            new_expiries=plan.new_expiries,
         )
         outcome = self._executor.run(run, plan.keys, plan.effect, plan.is_slow, traits)
         self.close()

@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from gossip.clock import UnixMicros
 from gossip.frontends.redis.command_table import PUBLISH, SELECT, keys_of
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.spec import READ_WORK, WRITE_WORK, CommandSpec
@@ -37,6 +38,8 @@ class Plan(NamedTuple):
     value_work: Work
     """The commands' work on stored collections. It is summed only until the transaction is slow."""
     is_slow: bool
+    new_expiries: dict[bytes, UnixMicros] | None
+    """The transaction's `Traits.new_expiries`."""
 
 
 class Transaction:
@@ -90,6 +93,8 @@ class Transaction:
         sizes: dict[bytes, int] = {}
         effect = ATOMIC if watched else self.effect
         uses_all_keys = publishes = False
+        new_expiries: dict[bytes, UnixMicros] = {}
+        only_sets_expiries = effect < CONDITIONAL
         argument_work, value_work = self.argument_work + READ_WORK * len(watched), 0
         for command, args in self.commands:
             if command is SELECT:
@@ -109,6 +114,11 @@ class Transaction:
             if reads:
                 read.update(keys)
             if command.writes:
+                expiry = command.new_expiry and written.isdisjoint(keys) and command.new_expiry(database, args)
+                if expiry:
+                    new_expiries[keys[0]] = expiry
+                else:
+                    only_sets_expiries = False
                 written.update(keys)
             for name, size in values:
                 key = database.key(name)
@@ -118,7 +128,10 @@ class Transaction:
             effect = READ_WRITE
         # PUBLISH may meet backpressure, and a transaction that has begun can't move to a worker thread.
         is_slow = publishes or is_slow_work(argument_work + value_work)
-        return Plan({*watched, *read, *written}, uses_all_keys, sizes, effect, value_work, is_slow)
+        used = {*watched, *read, *written}
+        return Plan(
+            used, uses_all_keys, sizes, effect, value_work, is_slow, new_expiries if only_sets_expiries else None
+        )
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

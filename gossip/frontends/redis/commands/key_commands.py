@@ -101,16 +101,14 @@ def _increment(run: Handler, args: int) -> CommandSpec:
     return _write(run, args, args, _shard)._replace(effect=having(INCREMENT))
 
 
-def _expire(run: Handler) -> CommandSpec:
-    """Returns the row of EXPIRE or a variant, which uses no field of a collection."""
-    return _write(run, 2, ANY_NUMBER)._replace(fields=_NO_FIELDS)
+def _expire(unit: bytes) -> CommandSpec:
+    """Returns the row of EXPIRE or a variant, by the SET option with its unit. It uses no field of a collection."""
 
+    def new_expiry(database: Database, args: Args) -> int:
+        return expiry.new_expiry(database, args[1], unit) if len(args) == 2 else 0
 
-def _expire_at(unit: bytes) -> CommandSpec:
-    """Returns the row of EXPIREAT or PEXPIREAT."""
-    return _expire(partial(expiry.expire, unit=unit))._replace(
-        is_renewal=lambda database, args: len(args) == 2 and expiry.extends_ttl(database, args[0], args[1], unit)
-    )
+    row = _write(partial(expiry.expire, unit=unit), 2, ANY_NUMBER)
+    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry)
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
@@ -209,9 +207,8 @@ def _effect_of_getex(args: Args) -> Effect:
     return IN_PLACE if args[1].upper() in (b"EX", b"PX") else CHECKED
 
 
-def _is_renewing_getex(database: Database, args: Args) -> bool:
-    unit = args[1].upper() if len(args) == 3 else b""
-    return unit in (b"EXAT", b"PXAT") and expiry.extends_ttl(database, args[0], args[2], unit)
+def _new_expiry_of_getex(database: Database, args: Args) -> int:
+    return expiry.new_expiry(database, args[2], args[1].upper()) if len(args) == 3 else 0
 
 
 # Upper bounds for the sizes of written values. `stored` returns the bytes of a key's value before the command.
@@ -287,10 +284,10 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"PTTL": _read(expiry.pttl, 1, 1),
     b"EXPIRETIME": _read(expiry.expiretime, 1, 1),
     b"PEXPIRETIME": _read(expiry.pexpiretime, 1, 1),
-    b"EXPIRE": _expire(expiry.expire)._replace(effect=_effect_of_expire),
-    b"PEXPIRE": _expire(partial(expiry.expire, unit=b"PX"))._replace(effect=_effect_of_expire),
-    b"EXPIREAT": _expire_at(b"EXAT"),
-    b"PEXPIREAT": _expire_at(b"PXAT"),
+    b"EXPIRE": _expire(b"EX")._replace(effect=_effect_of_expire),
+    b"PEXPIRE": _expire(b"PX")._replace(effect=_effect_of_expire),
+    b"EXPIREAT": _expire(b"EXAT"),
+    b"PEXPIREAT": _expire(b"PXAT"),
     b"PERSIST": _write(expiry.persist, 1, 1),
     b"TIME": CommandSpec(expiry.time, 0, 0, is_on_database=True),
     # Strings
@@ -299,7 +296,7 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     b"STRLEN": _read(strings.strlen, 1, 1),
     b"GETRANGE": _read(strings.getrange, 3, 3)._replace(memory=estimates.bytes_in_range),
     b"GETEX": _whole_values(_write(strings.getex, 1, ANY_NUMBER))._replace(
-        effect=_effect_of_getex, is_renewal=_is_renewing_getex
+        effect=_effect_of_getex, new_expiry=_new_expiry_of_getex
     ),
     b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
     b"DELEX": _write(strings.delex, 1, ANY_NUMBER)._replace(effect=lambda args: ATOMIC if args[1:] else CHECKED),

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
+from gossip.clock import UnixMicros
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.resp.parser import MAX_ARGS
 from gossip.frontends.redis.resp.replies import Reply
@@ -82,8 +83,8 @@ class CommandSpec(NamedTuple):
     """Bounds the values that the command may write, so that EXEC can check the store's capacity first."""
     effect: Callable[[Args], Effect] = having(NONE)
     """Tells from the arguments what the command does with its keys."""
-    is_renewal: Callable[[Database, Args], bool] | None = None
-    """Tells whether a command with a Unix time only extends a TTL, which makes its effect IN_PLACE. Reads keys."""
+    new_expiry: Callable[[Database, Args], UnixMicros] | None = None
+    """Tells from the arguments the expiry for `Traits.new_expiries`; 0 if the command does more than to set one."""
     writes: bool = False
     """Whether the command may change a key."""
     argument_work: Callable[[Args], Work] = per_argument(WRITE_WORK)
