@@ -16,11 +16,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from gossip.store.entries.entry import Entry, write_of
 from gossip.store.store import Store
 from gossip.sync.wire import codec
-from gossip.sync.wire.delta import BadDelta, apply_delta, is_result, make_delta
+from gossip.sync.wire.delta import MIN_BASE_BYTES, BadDelta, apply_delta, is_result, make_delta
 from gossip.sync.wire.messages import MAX_DELTA_ENTRIES, MESSAGE_BUDGET, DeltaCommit, EntryDelta
-
-MIN_BASE_BYTES = 8 * 1024
-"""A shorter value is sent whole, which takes no more CPU than a delta."""
 
 log = logging.getLogger("gossipcar.push")
 

@@ -24,7 +24,9 @@ class KeyspaceLayer:
         self.replica = ReplicaKeyspace(store, reads, sync.blind_deletes, locks)
         self.atomic = AtomicCommands(store, locks, sync, context.metrics, context.rng)
         self.executor = executor = Executor(self.replica, self.atomic, reads, sync.peers, settings.atomic_counters)
-        self.new_write_record = partial(WriteRecord, store, sync.replicator.replicate, sync.peers)
+        self.new_write_record = partial(
+            WriteRecord, store, sync.replicator.replicate, sync.replicator.renewals, sync.peers
+        )
         ask_peers = partial(sync.client.ask_stats, settings.cluster_name, store.node_id)
         self.protection = Protection(store, settings, ask_peers)
         record = self.new_write_record(MAJORITY)

@@ -7,6 +7,9 @@ atomic command's reply always follows its commit (`gossip.atomic`).
 A *fill* is a plain, unconditional write of one cache key (`policy.py`) that has no value at this node, so the peers
 have no older value that it must replace. A delete at a peer finds the fill by its reservation. With a number as the
 wait setting, deletes reserve nothing, so fills wait.
+
+A *renewal* only extends a TTL that has long to run (`gossip.store.retention.ttl`). A client that has chosen a number or
+`majority` has asked for its writes to outlast a failure, so its renewals wait.
 """
 
 from collections.abc import Mapping
@@ -19,11 +22,12 @@ class WriteKind(Enum):
     """What a write has done. The value describes it in the manual."""
 
     FILL = "a plain `SET` of a missing [cache key](../use/sessions-and-cache.md)"
+    RENEWAL = "a [renewal](#renewals)"
     CHANGE = "any other write or delete"
 
 
 # Looking a member up in its enum is too slow for the fast paths.
-FILL, CHANGE = WriteKind
+FILL, RENEWAL, CHANGE = WriteKind
 
 
 class Writer(Enum):
@@ -39,9 +43,9 @@ class Writer(Enum):
 # fmt: off
 AWAITED_KINDS: Mapping[Writer, frozenset[WriteKind]] = {
     Writer.PORT_WITH_ALL:      frozenset({CHANGE}),
-    Writer.PORT_WITH_MAJORITY: frozenset({CHANGE}),
-    Writer.PORT_WITH_NUMBER:   frozenset({CHANGE, FILL}),
-    Writer.HTTP:               frozenset({CHANGE, FILL}),
+    Writer.PORT_WITH_MAJORITY: frozenset({CHANGE, RENEWAL}),
+    Writer.PORT_WITH_NUMBER:   frozenset({CHANGE, RENEWAL, FILL}),
+    Writer.HTTP:               frozenset({CHANGE, RENEWAL, FILL}),
 }
 # fmt: on
 """The kinds of write whose reply needs the acks that the wait setting asks for. The others need none."""

@@ -12,6 +12,7 @@ from gossip.observability.logs import FaultReporter
 from gossip.observability.metrics import Metrics
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.readiness import Readiness
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.wire.messages import MESSAGE_BUDGET, PeerFault
 from gossip.threads import SYSTEM_THREADS
 
@@ -75,6 +76,7 @@ class FakeNetwork:
         return Readiness.UNKNOWN
 
     def open_replicator(self, store, bridge, protocol, client):
+        self.renewals = Renewals(client.now, wake=lambda: None)
         return self
 
     def drive(self, step):

@@ -14,6 +14,7 @@ from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.pusher import Pusher
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.push.wait_setting import WaitSetting
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import MESSAGE_BUDGET, Message, PeerDead, PeerFault
@@ -48,7 +49,8 @@ class Cluster:
         self.peers = Membership(lambda: self.addresses, (), random.Random(1), self.clock, port=1)
         self._client = PeerClient(self.peers, None, self.faults, self.metrics, self.clock)
         protocol = make_protocol(self.store, budget=budget)
-        self.group_commit = GroupCommit(self.store.outbox, protocol, self._client, self, fanout)
+        self.renewals = Renewals(self.clock, wake=lambda: None)
+        self.group_commit = GroupCommit(self.store.outbox, self.renewals, protocol, self._client, self, fanout)
         broadcaster = Broadcaster(protocol, self.peers, fanout, random.Random(1))
         self.pusher = Pusher(self.store, self.broker.bridge, broadcaster, self._client, self, self.group_commit)
         if fanout:

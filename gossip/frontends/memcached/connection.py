@@ -111,6 +111,9 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         if effect is IN_PLACE and len(command.keys) > 1:
             return self._read_batch(command, effect)
         traits = _TRAITS[command.name == b"gats" or b"c" in command.options, not self._call.wants_acks]
+        if effect is IN_PLACE:
+            expiry = self._items.expires_at(command.numeric_options.get(b"T", command.exptime))
+            traits = traits._replace(new_expiries=dict.fromkeys(command.keys, expiry))
         return self._executor.run(run, command.keys, effect, spec.is_slow(command), traits)
 
     def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:

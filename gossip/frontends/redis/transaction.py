@@ -128,10 +128,8 @@ class Transaction:
             effect = READ_WRITE
         # PUBLISH may meet backpressure, and a transaction that has begun can't move to a worker thread.
         is_slow = publishes or is_slow_work(argument_work + value_work)
-        used = {*watched, *read, *written}
-        return Plan(
-            used, uses_all_keys, sizes, effect, value_work, is_slow, new_expiries if only_sets_expiries else None
-        )
+        used, expiries = {*watched, *read, *written}, new_expiries if only_sets_expiries else None
+        return Plan(used, uses_all_keys, sizes, effect, value_work, is_slow, expiries)
 
 
 def _planned_bytes(database: Database, sizes: Mapping[bytes, int], name: bytes) -> int:

@@ -1,6 +1,6 @@
 """What this node's clients have changed since its last sync, and so its peers may have missed.
 
-A *renewal* extends or removes the TTL of a value, and keeps its timestamp. So without a record, a stale node couldn't
+A client that extends or removes the TTL of a value keeps its timestamp. So without a record, a stale node couldn't
 tell a value that its peer has deleted from one that has merely expired there (`gossip.sync.doubt`).
 
 A node is *idle* if its clients have changed nothing since its last sync. Behind a partition, its values expire, while

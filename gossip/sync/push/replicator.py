@@ -1,8 +1,8 @@
 """The replicator: one thread that sends every write of this node to its peers, on one persistent connection each.
 
-Writes that wait for acks go through `GroupCommit`. Other writes, publications and relayed pushes go through `Pusher`.
-Both send on `Links`, as does the scheduler of atomic commands, which this thread drives, too. Other threads only queue
-work and wake this thread, so a stuck replicator blocks no read and no plain write.
+Writes that wait for acks, and `Renewals`, go through `GroupCommit`. Other writes, publications and relayed pushes go
+through `Pusher`. Both send on `Links`, as does the scheduler of atomic commands, which this thread drives, too. Other
+threads only queue work and wake this thread, so a stuck replicator blocks no read and no plain write.
 """
 
 import logging
@@ -25,6 +25,7 @@ from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.links import Links
 from gossip.sync.push.pusher import Pusher
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire.link import OnAck
 from gossip.sync.wire.messages import Message, State
@@ -71,20 +72,21 @@ class Replicator(Daemon):
         protocol: PeerProtocol,
         client: PeerClient,
     ) -> None:
-        """`fanout` is how many peers get a push directly. With 0, only writes that wait for acks are sent."""
+        """`fanout` is how many peers get a push directly. With 0, only `GroupCommit` sends writes."""
         self._store = store
         self._bridge = bridge
         self._protocol = protocol
         self._client = client
         self._links = links = Links(transport, client)
         self._fanout = fanout
-        self._group_commit = GroupCommit(store.outbox, protocol, client, links, fanout)
+        self.wake = partial(wake_soon, links.wake)
+        """Makes the replicator thread take its next step soon."""
+        self.renewals = Renewals(client.now, self.wake)
+        self._group_commit = GroupCommit(store.outbox, self.renewals, protocol, client, links, fanout)
         broadcaster = Broadcaster(protocol, client.peers, fanout, rng)
         self._pusher = Pusher(store, bridge, broadcaster, client, links, self._group_commit)
         self.in_bulk_load = self._pusher.in_bulk_load
         self._step_atomic: Step = lambda _: math.inf
-        self.wake = partial(wake_soon, links.wake)
-        """Makes the replicator thread take its next step soon."""
         self._drain_is_requested = False
         self._stepped = threading.Condition()
         """Notified after each iteration of the replicator's loop during shutdown, so that `drain` sees the progress."""
@@ -172,5 +174,6 @@ class Replicator(Daemon):
             if not self._pusher.is_draining:
                 self._pusher.drain()
                 self._links.read_deferred_acks()
+            self._group_commit.send_renewals(until=math.inf)
             self._stepped.notify_all()
             return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))

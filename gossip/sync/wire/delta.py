@@ -17,6 +17,9 @@ from zlib import crc32
 
 from gossip.container.allocator import join_next_version
 
+MIN_BASE_BYTES = 8 * 1024
+"""A shorter value is sent whole, which takes no more CPU than a delta."""
+
 MAX_SPLITS, _BYTES_PER_SPLIT = 1_024, 1_024
 """A comparison splits the values at most this often, and once per this many bytes. A split takes about 20 µs, and each
 changed place needs one or two."""
@@ -63,6 +66,11 @@ def make_delta(base: bytes, value: bytes) -> bytes | None:
     if _HEAD.size + sum(map(len, chunks)) > len(value) // 2:
         return None
     return b"".join((_HEAD.pack(len(value), crc32(value)), *chunks))
+
+
+def unchanged_delta(value: bytes) -> bytes:
+    """Returns the delta that gives `value` from itself, without comparing any bytes."""
+    return _HEAD.pack(len(value), crc32(value)) + _STEP.pack(0, 0, len(value))
 
 
 def apply_delta(base: bytes, delta: bytes, max_bytes: int) -> bytes:

@@ -3,6 +3,7 @@
 Only what holds sockets is replaced: HTTP and signatures between the nodes, the resolver, and the replicator's links.
 """
 
+import math
 import random
 from functools import partial
 from types import SimpleNamespace
@@ -17,6 +18,7 @@ from gossip.sync.peers import readiness
 from gossip.sync.peers.discovery import LOOKUP_SECONDS, DnsDiscovery, ReadyPods, known_peers
 from gossip.sync.push.broadcast import Broadcaster
 from gossip.sync.push.pusher import push_timeout
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.push.replicator import announce_leave
 from gossip.sync.wire import codec
 from gossip.sync.wire.http_heads import head_of
@@ -172,6 +174,7 @@ class _Replicator:
     def __init__(self, sidecar, rng, store, bridge, protocol, client):
         self._sidecar, self._store, self._protocol, self._client = sidecar, store, protocol, client
         self._broadcaster = Broadcaster(protocol, client.peers, sidecar.settings.gossip_fanout, rng)
+        self.renewals = Renewals(client.now, lambda: sidecar.new_thread("renewals", self._push_renewals).start())
 
     def start(self):
         self._store.outbox.start(lambda: self._sidecar.new_thread("push", self._push_own).start())
@@ -183,6 +186,7 @@ class _Replicator:
     def drain(self, timeout):
         deadline = self._client.now() + timeout
         self._push_own()
+        self._push_batches(until=math.inf)
         announce_leave(self._protocol, self._client, deadline)
 
     def in_bulk_load(self):
@@ -196,6 +200,15 @@ class _Replicator:
 
     def _push_own(self):
         self._push(self._broadcaster.deliver(self._store.outbox.take_all()))
+
+    def _push_renewals(self):
+        due_at = self.renewals.due_at
+        if due_at < math.inf:
+            self._sidecar.sleep(max(0, due_at - self._client.now()))
+            self._push_batches(until=due_at)
+
+    def _push_batches(self, until):
+        self._push(self._broadcaster.deliver([key for batch in self.renewals.take(until) for key in batch.keys]))
 
     def _push(self, steps):
         for deliveries in steps:

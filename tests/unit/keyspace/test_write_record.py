@@ -1,5 +1,6 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
+import time
 from itertools import chain
 from types import SimpleNamespace
 
@@ -7,6 +8,7 @@ import pytest
 
 from gossip.keyspace.write_record import WriteRecord
 from gossip.sync.push.acks import Acks, PendingWrite
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.push.wait_setting import ALL
 from tests.support.fakes import make_store
 
@@ -21,7 +23,8 @@ class Cluster:
         self.sent: list[list[bytes]] = []
         self.misses = 0
         self.store = make_store()
-        self.record = WriteRecord(self.store, self._replicate, TWO_PEERS, ALL)
+        self.renewals = Renewals(time.monotonic, wake=lambda: None)
+        self.record = WriteRecord(self.store, self._replicate, self.renewals, TWO_PEERS, ALL)
 
     def _replicate(self, write: PendingWrite) -> None:
         self.sent.append(sorted(write.keys))

@@ -105,7 +105,8 @@ def _expire(unit: bytes) -> CommandSpec:
     """Returns the row of EXPIRE or a variant, by the SET option with its unit. It uses no field of a collection."""
 
     def new_expiry(database: Database, args: Args) -> int:
-        return expiry.new_expiry(database, args[1], unit) if len(args) == 2 else 0
+        allows_extension = {*map(bytes.upper, args[2:])} <= {b"XX", b"GT"}
+        return expiry.new_expiry(database, args[1], unit) if allows_extension else 0
 
     row = _write(partial(expiry.expire, unit=unit), 2, ANY_NUMBER)
     return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry)
