@@ -1,13 +1,14 @@
 """Helpers that the benchmarks share: command-line options, Markdown tables, percentiles and background writes."""
 
 import argparse
+import math
 import os
 import platform
 import re
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.support.load import Client
@@ -75,6 +76,18 @@ def print_target_row(label: str, figure: float, unit: str, at_most: float | None
 def percentile_99(figures: Sequence[float]) -> float:
     """Returns the figure that 99 percent of the figures don't exceed."""
     return sorted(figures)[int(len(figures) * 0.99)]
+
+
+def rounded(figure: float) -> str:
+    """Returns a figure with two significant digits, or as a whole number from 100 on."""
+    return f"{figure:.{max(0, 1 - math.floor(math.log10(float(f'{figure:.2g}'))))}f}"
+
+
+def milliseconds(function: Callable[..., object], *arguments: object) -> float:
+    """Calls a function, and returns how long it took."""
+    start = time.perf_counter()
+    function(*arguments)
+    return (time.perf_counter() - start) * 1000
 
 
 def child_command(subcommand: str, *arguments: object) -> list[str]:

@@ -31,7 +31,7 @@ from typing import NamedTuple
 from bench import command_cases, servers, workloads
 from bench.common import argument_parser, machine, print_cells, print_table_head
 from bench.load import BadReply, Connection, Workload, run_closed_loop
-from bench.measurement import cpu_seconds
+from bench.measurement import cpu_of
 from tests.support.nodes import ROOT
 
 SAMPLE_SECONDS = 0.1
@@ -104,10 +104,6 @@ def command_rows(sizes: Sequence[int]) -> list[CommandRow]:
 Side = tuple[servers.Cluster, Workload]
 Samples = Generator[list[float], None, None]
 """An endless series of samples, each with the seconds of CPU time per operation of each side."""
-
-
-def cpu_of(cluster: servers.Cluster) -> float:
-    return sum(map(cpu_seconds, cluster.pids))
 
 
 def sample_in_step(row: Row, sides: Sequence[Side]) -> Samples:

@@ -66,6 +66,11 @@ def cpu_seconds(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | scheduler_clock)
 
 
+def cpu_of(service: Service) -> float:
+    """Returns the CPU time in seconds of all processes of a service."""
+    return sum(map(cpu_seconds, service.pids))
+
+
 def measure(service: Service, workload: Workload, load: Load, seconds: float) -> Figures:
     """Returns the figures of one run. Raises `BadReply` if a request failed or a waiting write got too few acks.
 
@@ -102,14 +107,14 @@ def measure(service: Service, workload: Workload, load: Load, seconds: float) ->
 
 def cores_at_rate(service: Service, workload: Workload, per_second: int, seconds: float) -> float | None:
     """Returns the cores that a service uses under a steady load, which may be 0; None if the client fell behind."""
-    start, cpu_before = time.perf_counter(), sum(map(cpu_seconds, service.pids))
+    start, cpu_before = time.perf_counter(), cpu_of(service)
     if not per_second:
         time.sleep(seconds)
     else:
         run = run_paced(service.ports[workload.protocol], workload, per_second, seconds)
         if len(run.latencies) < MIN_RATE_FRACTION * per_second * seconds:
             return None
-    return (sum(map(cpu_seconds, service.pids)) - cpu_before) / (time.perf_counter() - start)
+    return (cpu_of(service) - cpu_before) / (time.perf_counter() - start)
 
 
 def warm_up(service: Service, workload: Workload, load: Load, seconds: float) -> None:

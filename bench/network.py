@@ -12,7 +12,6 @@ The relays share the cores with the servers. That can count against the sidecar,
 """
 
 import itertools
-import math
 import random
 import shutil
 import time
@@ -24,9 +23,9 @@ from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
 from bench import servers
-from bench.common import argument_parser, machine, print_cells, print_table_head
+from bench.common import argument_parser, machine, milliseconds, print_cells, print_table_head, rounded
 from bench.load import BadReply
-from bench.relay import Relays
+from bench.relay import Link, Relays, add_round_trips_option
 from gossip.client import Client
 from tests.support.resp import connected
 
@@ -124,39 +123,6 @@ class Figures(NamedTuple):
         return [f"{rounded(sidecar)} ms", f"{rounded(redis)} ms", rounded(sidecar / redis)]
 
 
-def rounded(figure: float) -> str:
-    """Returns a figure with two significant digits, or as a whole number from 100 on."""
-    return f"{figure:.{max(0, 1 - math.floor(math.log10(float(f'{figure:.2g}'))))}f}"
-
-
-def milliseconds(function: Callable[..., object], *arguments: object) -> float:
-    """Calls a function, and returns how long it took."""
-    start = time.perf_counter()
-    function(*arguments)
-    return (time.perf_counter() - start) * 1000
-
-
-class Link:
-    """The relays' latency, as a bare `PING` to Redis shows it."""
-
-    def __init__(self, relays: Relays, ping: Callable[[], object]) -> None:
-        self._relays = relays
-        self._ping = ping
-
-    def round_trip_ms(self, delay_seconds: float, pings: int) -> float:
-        """Sets the relays' delay, and returns the median round trip with it."""
-        self._relays.set_delay(delay_seconds)
-        return median(milliseconds(self._ping) for _ in range(pings))
-
-    def find_delay(self, round_trip_ms: float) -> float:
-        """Returns the delay in seconds that gives about this round trip, of which the relay itself takes a part."""
-        low, high = 0.0, round_trip_ms / 2000
-        for _ in range(7):
-            middle = (low + high) / 2
-            low, high = (middle, high) if self.round_trip_ms(middle, 200) < round_trip_ms else (low, middle)
-        return (low + high) / 2
-
-
 def measure(link: Link, pods: list[Pod], round_trips_ms: list[float], seconds: float) -> list[Figures]:
     """Sends all requests to both servers again and again, and returns the figures for each of the round trips."""
     delays = [link.find_delay(round_trip) for round_trip in round_trips_ms]
@@ -191,11 +157,9 @@ def print_table(results: list[Figures]) -> None:
 
 def main(arguments: list[str]) -> None:
     parser = argument_parser("network", __doc__)
-    parser.add_argument("--round-trips", type=float, nargs="+", default=[0.3, 1], help="in ms; default 0.3 1")
+    add_round_trips_option(parser, default=[0.3, 1])
     parser.add_argument("--seconds", type=float, default=60, help="duration of the measurement; default 60")
     options = parser.parse_args(arguments)
-    if not all(0 < round_trip <= 20 for round_trip in options.round_trips):
-        parser.error("each of --round-trips must be above 0 and at most 20 ms")
     if not (shutil.which("redis-server") and find_spec("redis")):
         raise SystemExit("this benchmark needs Redis and redis-py: install redis-server, and run `pip install redis`")
     from redis import Redis

@@ -4,12 +4,17 @@ They need neither root nor `tc netem`, which not every kernel has. `tests/suppor
 it handles each packet in two threads, which is too slow for a round trip of 0.3 ms between two hosts that both use it.
 """
 
+import argparse
 import multiprocessing
 import select
 import socket
 import time
 from collections import deque
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from statistics import median
+
+from bench.common import milliseconds
 
 _PROCESSES = multiprocessing.get_context("fork")
 
@@ -56,6 +61,39 @@ class Relays:
                 held.append((due, targets[source] if data else targets.pop(source), data))
             while held and held[0][0] <= time.monotonic():
                 _deliver(*held.popleft()[1:])
+
+
+class Link:
+    """The relays' latency, as a bare `PING` to Redis shows it."""
+
+    def __init__(self, relays: Relays, ping: Callable[[], object]) -> None:
+        self._relays = relays
+        self._ping = ping
+
+    def round_trip_ms(self, delay_seconds: float, pings: int) -> float:
+        """Sets the relays' delay, and returns the median round trip with it."""
+        self._relays.set_delay(delay_seconds)
+        return median(milliseconds(self._ping) for _ in range(pings))
+
+    def find_delay(self, round_trip_ms: float) -> float:
+        """Returns the delay in seconds that gives about this round trip, of which the relay itself takes a part."""
+        low, high = 0.0, round_trip_ms / 2000
+        for _ in range(7):
+            middle = (low + high) / 2
+            low, high = (middle, high) if self.round_trip_ms(middle, 200) < round_trip_ms else (low, middle)
+        return (low + high) / 2
+
+
+def add_round_trips_option(parser: argparse.ArgumentParser, default: list[float]) -> None:
+    """Adds the option `--round-trips` to a parser."""
+
+    def round_trip(text: str) -> float:
+        if not 0 < float(text) <= 20:
+            raise argparse.ArgumentTypeError("each must be above 0 and at most 20 ms")
+        return float(text)
+
+    summary = f"in ms; default {' '.join(map(str, default))}"
+    parser.add_argument("--round-trips", type=round_trip, nargs="+", default=default, help=summary)
 
 
 def _accept(listener: socket.socket, port: int) -> dict[socket.socket, socket.socket]:
