@@ -14,6 +14,7 @@ DEFAULT = "headline"
 SUBCOMMANDS = {
     "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
     "network": "what a web request waits for at its sidecar, and at one Redis server across a network",
+    "page-views": "latency and CPU of the page views of web frameworks, beside one Redis server across a network",
     "rivals": "latency, failover and idle cost of three nodes, beside etcd and NATS KV",
     "clients": "latency and CPU of a read with both Python clients, beside redis-py",
     "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",

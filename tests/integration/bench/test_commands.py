@@ -16,6 +16,7 @@ TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
     "headline": [*TINY, "--clients=1"],
     "network": ["--round-trips=0.3", "--seconds=0.02"],
+    "page-views": [f"--beside={ROOT}", "--views=express", "--round-trips=1", "--pods=2", "--seconds=0.02"],
     "rivals": [f"--beside={ROOT}", "--samples=1"],
     "clients": [f"--beside={ROOT}", *TINY],
     "atomic": ["--only=hashes", *TINY],
