@@ -20,6 +20,8 @@ REDISSON = {
     "expiring-cache": "[1, 3, null, 3, null]",
     "bounded-cache": "[null, cached]",
     "short-cache": "[null, false]",
+    "cache-listener": "[a=1, 1>2]",
+    "memory-listener": "[true]",
 }
 
 

@@ -44,6 +44,21 @@ def test_info_counts_keys_commands_and_connections():
     assert "cmdstat_other" not in info
 
 
+@pytest.mark.parametrize(("platform", "name"), [("linux", "Linux"), ("darwin", "Darwin"), ("win32", "Win32")])
+def test_info_names_a_system_for_which_redisson_reads_lengths_of_8_bytes(platform, name, monkeypatch):
+    services = Api().services
+    monkeypatch.setattr("sys.platform", platform)
+    assert fields(render_info(services, [b"server"]))["os"] == name
+
+
+@pytest.mark.parametrize(("resident", "share"), [(8000, "12.50%"), (None, None)])
+def test_info_has_the_maps_share_of_the_resident_memory_if_that_is_known(resident, share, monkeypatch):
+    api = Api()
+    api.store.put(b"k", bytes(999))
+    monkeypatch.setattr("gossip.frontends.redis.commands.info.resident_bytes", lambda: resident)
+    assert fields(render_info(api.services, [b"memory"])).get("used_memory_dataset_perc") == share
+
+
 DEFAULT = ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "CPU", "Cluster", "Keyspace"]
 
 

@@ -10,7 +10,10 @@ import org.redisson.Redisson;
 import org.redisson.api.RBucket;
 import org.redisson.api.RLock;
 import org.redisson.api.RMap;
+import org.redisson.api.RMapCache;
 import org.redisson.api.RedissonClient;
+import org.redisson.api.map.event.EntryCreatedListener;
+import org.redisson.api.map.event.EntryUpdatedListener;
 import org.redisson.config.Config;
 import org.redisson.spring.cache.CacheConfig;
 import org.redisson.spring.cache.RedissonSpringCacheManager;
@@ -52,6 +55,8 @@ public class Objects {
             case "expiring-cache" -> cache(name, new CacheConfig(24 * 60_000, 12 * 60_000));
             case "bounded-cache" -> boundedCache(name);
             case "short-cache" -> shortCache(name);
+            case "cache-listener" -> cacheListener(name);
+            case "memory-listener" -> memoryListener();
             default -> throw new IllegalArgumentException(check);
         };
     }
@@ -106,6 +111,34 @@ public class Objects {
                 received.poll(15, TimeUnit.SECONDS),
                 received.poll(15, TimeUnit.SECONDS),
                 received.poll(15, TimeUnit.SECONDS));
+    }
+
+    /** Redisson decodes the events by the field `os` of INFO. */
+    private List<?> cacheListener(String name) throws InterruptedException {
+        BlockingQueue<String> events = new LinkedBlockingQueue<>();
+        RMapCache<String, String> listening = pods.get(0).getMapCache(name), writing = pods.get(1).getMapCache(name);
+        listening.addListener((EntryCreatedListener<String, String>)
+                event -> events.add(event.getKey() + "=" + event.getValue()));
+        listening.addListener((EntryUpdatedListener<String, String>)
+                event -> events.add(event.getOldValue() + ">" + event.getValue()));
+        writing.put("a", "1");
+        String created = events.poll(15, TimeUnit.SECONDS);
+        writing.put("a", "2");
+        return Arrays.asList(created, events.poll(15, TimeUnit.SECONDS));
+    }
+
+    /** Redisson takes the percentage from the field `used_memory_dataset_perc` of INFO. */
+    private List<?> memoryListener() throws InterruptedException {
+        BlockingQueue<Boolean> isPercentage = new LinkedBlockingQueue<>();
+        Config config = new Config(pods.get(0).getConfig());
+        config.setStorageStatisticsInterval(100);
+        config.setStorageMemoryUsageListener((address, usage) -> isPercentage.add(0 <= usage && usage <= 100));
+        RedissonClient client = Redisson.create(config);
+        try {
+            return Arrays.asList(isPercentage.poll(15, TimeUnit.SECONDS));
+        } finally {
+            client.shutdown();
+        }
     }
 
     private List<Cache> caches(String name, CacheConfig config) {
