@@ -39,6 +39,7 @@ from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.maintenance.gc_freeze import GcFreezer
 from gossip.store.maintenance.passes import Maintenance
 from gossip.store.merkle import ROOT
+from gossip.store.retention.capacity import grows_only_by_escapes
 from gossip.store.retention.census import CacheCensus
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
@@ -248,6 +249,8 @@ class FeatureHooks(Hooks):
             return False
         old = self._table.find(key)
         if old and old.value is not None and len(entry.value or b"") <= len(old.value):
+            return True
+        if grows_only_by_escapes(self._table, key, entry.value, entry.attributes):
             return True
         is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None
         return is_tombstone_or_integer and key in self._counter_keys

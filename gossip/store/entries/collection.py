@@ -419,6 +419,11 @@ def encoded_bytes(strings: Sequence[bytes]) -> int:
     return _HEADER.size + 2 * len(strings) + len(_escape(b"".join(strings)))
 
 
+def unescaped_length(encoded: bytes) -> int:
+    """Returns the length that an encoded collection would have if no byte needed an escape."""
+    return len(encoded) - encoded.count(_ESCAPE)
+
+
 def _count_fields(body: bytes) -> tuple[int, bool]:
     """Returns the number of fields in a part of a collection, and whether each of them has exactly one value."""
     separators = body.translate(None, _NO_SEPARATOR)
