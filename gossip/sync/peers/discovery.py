@@ -352,9 +352,10 @@ def search_names(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
     relative = dns.name.from_text(name, origin=None) if isinstance(name, str) else name
     if relative.is_absolute():
         return [relative]
-    for suffix in resolver.search:
-        if relative.labels[-1] == suffix.labels[0] == b"svc":
-            return [relative.concatenate(suffix.parent())]
+    # In a shorter name, `svc` is a namespace or a Service. An SRV name's `_PORT._PROTOCOL` doesn't count.
+    host_labels = [label for label in relative.labels if not label.startswith(b"_")]
+    if len(host_labels) >= 3 and relative.labels[-1] == b"svc" and (services := _services_domain(resolver)):
+        return [relative.concatenate(services.parent())]
     as_written = relative.concatenate(dns.name.root)
     searched = []
     for suffix in resolver.search or [resolver.domain]:
@@ -375,11 +376,27 @@ def service_name(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
     import dns.name
 
     relative = dns.name.from_text(str(name), origin=None)
+    namespace = _namespace_domain(resolver)
+    if namespace is None or relative.is_absolute():
+        return None
+    services = namespace.parent()
+    full = relative.derelativize({1: namespace, 2: services}.get(len(relative), dns.name.root))
+    return full if full.is_subdomain(services) else None
+
+
+def _namespace_domain(resolver: "dns.resolver.Resolver") -> "dns.name.Name | None":
+    """Returns `NAMESPACE.svc.DOMAIN` from a pod's search list, where `svc.DOMAIN` follows it; None outside a pod."""
     for namespace, services in pairwise(resolver.search):
-        if services.labels[0] == b"svc" and namespace.labels[1:] == services.labels and not relative.is_absolute():
-            full = relative.derelativize({1: namespace, 2: services}.get(len(relative), dns.name.root))
-            return full if full.is_subdomain(services) else None
+        if services.labels[0] == b"svc" and namespace.labels[1:] == services.labels:
+            return namespace
     return None
+
+
+def _services_domain(resolver: "dns.resolver.Resolver") -> "dns.name.Name | None":
+    """Returns `svc.DOMAIN` from the search list; None if the list lacks it."""
+    if namespace := _namespace_domain(resolver):  # which also begins with `svc` if that is the namespace's name
+        return namespace.parent()
+    return next((suffix for suffix in resolver.search if suffix.labels[0] == b"svc"), None)
 
 
 class DnsDiscovery(Discovery[str]):

@@ -28,6 +28,7 @@ from gossip.sync.peers.discovery import (
     HostDiscovery,
     ReadyPods,
     known_peers,
+    search_names,
     split_by_kind,
     valid_lines,
 )
@@ -448,6 +449,45 @@ def test_ready_list_in_a_pod_is_looked_up_only_in_the_domain_of_the_cluster(name
     fake.results[name if name.endswith(".") else "ready.shop.svc.cluster.local.", "A"] = records("10.0.0.1")
     ready_pods.refresh()
     assert ready_pods.addresses == (Address("10.0.0.1", 99),)
+
+
+@pytest.mark.parametrize("kind", [DnsDiscovery, ReadyPods])
+@pytest.mark.parametrize(
+    ("own_namespace", "name", "full_name"),
+    [
+        ("svc", "cars.svc.svc", "cars.svc.svc.cluster.local."),
+        ("svc", "cars.shop.svc", "cars.shop.svc.cluster.local."),
+        ("svc", "cars.svc", "cars.svc.svc.cluster.local."),
+        ("svc", "cars", "cars.svc.svc.cluster.local."),
+        ("shop", "cars.svc.svc", "cars.svc.svc.cluster.local."),
+        ("shop", "cars.svc", "cars.svc.svc.cluster.local."),
+        ("shop", "svc", "svc.shop.svc.cluster.local."),
+    ],
+)
+def test_namespace_or_service_may_be_called_svc(kind: Any, own_namespace: str, name: str, full_name: str) -> None:
+    fake = FakeResolver(A=NXDOMAIN, AAAA=NXDOMAIN)
+    domains = f"{own_namespace}.svc.cluster.local", "svc.cluster.local", "cluster.local"
+    fake.search, fake.ndots = tuple(map(dns.name.from_text, domains)), 5
+    fake.results[full_name, "A"] = records("10.0.0.1")
+    discovery = kind(name, 99, 1.0, lambda: fake)
+    discovery.refresh()
+    assert discovery.addresses == (Address("10.0.0.1", 99),)
+
+
+@pytest.mark.parametrize(
+    ("domains", "name", "names"),
+    [
+        ("svc.svc.k8s svc.k8s", "_peer._tcp.cars.svc.svc", "_peer._tcp.cars.svc.svc.k8s."),
+        ("shop.svc.k8s svc.k8s", "_peer._tcp.cars.svc",
+         "_peer._tcp.cars.svc.shop.svc.k8s. _peer._tcp.cars.svc.svc.k8s. _peer._tcp.cars.svc."),
+        ("shop.svc.svc.k8s svc.svc.k8s svc.k8s", "cars.shop.svc", "cars.shop.svc.svc.k8s."),
+        ("svc.k8s", "cars.shop.svc", "cars.shop.svc.k8s."),
+    ],
+)  # fmt: skip
+def test_only_a_name_with_service_and_namespace_before_svc_skips_the_search(domains, name, names) -> None:
+    fake = FakeResolver()
+    fake.search, fake.ndots = tuple(map(dns.name.from_text, domains.split())), 5
+    assert [*map(str, search_names(cast(dns.resolver.Resolver, fake), name))] == names.split()
 
 
 @pytest.mark.parametrize(("name", "is_in_pod"), [("ready.shop.svc.clusterset.local", True), ("ready", False)])
