@@ -28,6 +28,10 @@ def test_age_outlasts_the_first_node_but_not_the_last():
             (line,) = [
                 line for line in run_command(second.url, "doctor")[1].decode().splitlines() if "exists since" in line
             ]
-            assert line.split()[:5] == ["ok", "map:", "exists", "since", f"{since},"]
+            # The second node can't know whether the first began empty, or with a partial copy.
+            assert " ".join(line.split()) == (
+                f"ok map: exists since {since}, when a node started without a complete copy of an earlier map: "
+                "keys from before then may be missing"
+            )
     with ready_node(ports[0], ports[:1]) as third:
         assert (third.stats()["mapSince"] > since, STARTED in third.log) == (True, True)
