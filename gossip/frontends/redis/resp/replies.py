@@ -94,7 +94,11 @@ class WrongType(CommandError):
 
 def _invalid_key(error: InvalidKey) -> CommandError:
     if error.problem is KeyProblem.NOT_UTF8:
-        return Unsupported("keys must be UTF-8 here; encode binary ones, for example with base64")
+        # Spring's RedisTemplate writes keys in Java's serialization by default.
+        return Unsupported(
+            "keys must be UTF-8 here; encode binary ones, for example with base64, or in Spring, set the key "
+            "serializer to StringRedisSerializer"
+        )
     return Unsupported(f"keys have 1 to {MAX_COUNTER_KEY_BYTES} bytes here, and don't begin with a zero byte")
 
 

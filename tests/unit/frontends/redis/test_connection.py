@@ -127,8 +127,10 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
         (b"*99999999\r\n", b"-ERR Protocol error: a length is too large (limit 250000)\r\n"),
         (b"*1\r\n$4\r\nPING__PING\r\n", b"-ERR Protocol error: a key or value is longer than its length says\r\n"),
         (b"\r\n*0\r\n*-1\r\nPING\r\n", b"+PONG\r\n"),
-        (encode("SET", b"\xe9", "1"), b"-UNSUPPORTED keys must be UTF-8 here; "
-         b"encode binary ones, for example with base64\r\n"),
+        *[(encode("SET", key, "1"), b"-UNSUPPORTED keys must be UTF-8 here; encode binary ones, for example with "
+           b"base64, or in Spring, set the key serializer to StringRedisSerializer\r\n")
+          for key in (b"\xe9", b"\xac\xed\x00\x05t\x00\x04cart")],  # the second is from Java's serialization
+        (encode("SET", "caf\u00e9", "1"), b"+OK\r\n"),
         (encode("foo"), b"-ERR unknown command 'FOO'\r\n"),
         (encode("LCS", "a", "b"), b"-UNSUPPORTED Gossipcar has no LCS; "
          b"use GET, and compare the values in the application\r\n"),
