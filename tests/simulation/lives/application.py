@@ -6,7 +6,8 @@
 - A `setting` is overwritten.
 
 *Roaming* users go to any pod, and don't know which keys it has, or whether it is ready. They also overwrite and delete
-sessions, and delete settings. Other users stay with a pod, and use only the keys that it has.
+sessions, delete settings, and go on renewing the session that was deleted last. They renew at the Redis port. Other
+users stay with a pod, use only the keys that it has, and renew over HTTP.
 
 A *crowd* has more sessions than the quotas of a small map, for tombstones and for renewals.
 """
@@ -16,6 +17,7 @@ from itertools import count
 
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
+from gossip.sync.push.wait_setting import ALL
 
 FOUNDING_KEYS = 30
 RENEWED_SESSIONS = 2
@@ -45,7 +47,7 @@ class Application:
         self._sets_ttl_later = rng.random() < 0.3
         self._numbers = count(1)
         self._users_roam = users_roam
-        self._sessions, self._tokens = [], []
+        self._sessions, self._tokens, self._stolen = [], [], []
         self._written_at = self._overwritten_at = 0
 
     def run(self, sidecar):
@@ -78,8 +80,9 @@ class Application:
         return keys
 
     def renew(self, sidecar, keys, ttl):
+        renew = _renew_at_redis_port if self._users_roam else _renew_over_http
         for key in keys:
-            self._survival.renew(sidecar, key, partial(sidecar.store.set_expiry, key, _expiry(sidecar, ttl)))
+            self._survival.renew(sidecar, key, partial(renew, sidecar, key, ttl))
 
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
@@ -99,7 +102,7 @@ class Application:
         if not sidecar.bootstrap.reads.is_open:
             return  # a renewal would wait, and fail
         self._sessions = [key for key in self._sessions if self._survival.is_live(key)]
-        self.renew(sidecar, self._sessions[:RENEWED_SESSIONS], self._session_seconds)
+        self.renew(sidecar, self._sessions[:RENEWED_SESSIONS] + self._stolen, self._session_seconds)
         if len(self._sessions) < 2 * RENEWED_SESSIONS:
             self._log_in(sidecar)
         elif self._rng.random() < 0.05:
@@ -157,8 +160,26 @@ class Application:
     def _delete(self, sidecar, key):
         if key.startswith(b"token"):
             self._checks.on_delete(sidecar, key)
+        elif key.startswith(b"session"):
+            self._stolen = [key]
         self._survival.on_delete(key)
         self._deletes.delete(sidecar, key, partial(sidecar.node.keyspace.replica.delete, [key]))
+
+
+def _renew_over_http(sidecar, key, ttl):
+    sidecar.store.set_expiry(key, _expiry(sidecar, ttl))
+
+
+def _renew_at_redis_port(sidecar, key, ttl):
+    """Renews half of the sessions as Flask does: by writing the same bytes, if the manual calls that a renewal."""
+    layer, expiry = sidecar.node.keyspace, _expiry(sidecar, ttl)
+    keyspace = layer.replica.recording(layer.new_write_record(ALL))
+    entry = keyspace.get(key) if int(key.split(b"-")[1]) % 2 and sidecar.bootstrap.reads.is_open else None
+    left = (entry.expires_at - keyspace.now()) / MICROS if entry else 0
+    if 60 <= left < ttl <= 2 * left:
+        keyspace.overwrite(key, entry.value, encode_attributes(expiry))
+    else:
+        keyspace.set_expiry(key, expiry)
 
 
 def _expiry(sidecar, seconds):

@@ -1,5 +1,6 @@
 """Faults that the lives must find. Each function plants one in the product, with `patch` in place of `setattr`."""
 
+from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.retention.expiry import Expiry
@@ -28,6 +29,11 @@ def fault(plant):
 @fault
 def no_blind_deletes(patch):
     patch(Membership, "misses_peer", lambda _: False)
+
+
+@fault
+def rewrite_is_a_write(patch):
+    patch(ReplicaKeyspace, "_renew", lambda *_: False)
 
 
 @fault

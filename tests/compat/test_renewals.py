@@ -1,0 +1,99 @@
+"""Renewals among three real pods with a peer secret, also where the peers are of 0.15."""
+
+import random
+import re
+import signal
+
+import pytest
+import requests
+
+from tests.support.deployment import Deployment
+from tests.support.nodes import ROOT, wait_until
+from tests.support.releases import check_out
+from tests.support.resp import connected
+
+HOUR = 3600
+LONG = random.Random(1).randbytes(1_000_000)
+
+
+@pytest.fixture(scope="module", params=["0.15.0", "this release"])
+def pods(request, tmp_path_factory):
+    """Pods of which the first one runs this release."""
+    root = ROOT if request.param == "this release" else check_out(request.param, tmp_path_factory)
+    with Deployment(root=root) as deployment:
+        deployment.reconfigure()
+        with deployment.killed(0):
+            pass
+        yield deployment
+
+
+def ask(node, *command):
+    with connected(node.redis_port) as client:
+        return client.ask(*command)
+
+
+def are_renewed(nodes, key):
+    return all(ask(node, "TTL", key) > HOUR for node in nodes)
+
+
+def unacked_writes(node):
+    return int(node.stats()["nUnackedWrites"])
+
+
+def received_bytes(node):
+    metrics = requests.get(f"http://{node.lines[1].split()[-1].removeprefix('http://')}/metrics", timeout=30).text
+    return float(re.search(r"^gossipcar_peer_received_bytes_total (.+)", metrics, re.MULTILINE)[1])
+
+
+def renew(node, key, value):
+    assert ask(node, "SET", key, value, "EX", HOUR + 1000) == "+OK"
+
+
+@pytest.mark.parametrize("value", [b"ann", LONG], ids=["short", "long"])
+def test_renewal_needs_no_ack_and_reaches_the_peers(pods, value):
+    node, key = pods.nodes[0], f"session:{len(value)}"
+    assert ask(node, "SET", key, value, "EX", HOUR) == "+OK"
+    unacked = unacked_writes(node)
+    with pods.hung(1, 2):
+        renew(node, key, value)
+        assert ask(node, "SET", "changed", key) == "+OK"
+        assert unacked_writes(node) - unacked == 1
+    wait_until(lambda: are_renewed(pods.nodes, key))
+
+
+def test_wait_counts_a_renewal(pods):
+    with connected(pods.nodes[0].redis_port) as client:
+        assert client.ask("SET", "awaited", "ann", "EX", HOUR) == "+OK"
+        assert client.pipeline([("EXPIRE", "awaited", HOUR + 1000), ("WAIT", 2, 0)]) == [1, 2]
+    assert are_renewed(pods.nodes, "awaited")
+
+
+def test_peers_get_no_long_value_again_for_its_renewals(pods):
+    node, *peers = pods.nodes
+    assert ask(node, "SET", "long", LONG, "EX", HOUR) == "+OK"
+    before = sum(map(received_bytes, peers))
+    expires_at = ask(node, "EXPIRETIME", "long")
+    for _ in range(20):
+        expires_at += 10
+        assert ask(node, "SET", "long", LONG, "EXAT", expires_at) == "+OK"
+        wait_until(lambda wanted=expires_at: all(ask(peer, "EXPIRETIME", "long") == wanted for peer in peers))
+    received = sum(map(received_bytes, peers)) - before
+    assert 0 < received < 5 * len(LONG), "whole, they would take 40 MB; a sync may happen to send a few"
+
+
+def test_pod_that_stops_hands_its_renewals_over(pods):
+    node, *peers = pods.nodes
+    assert ask(node, "SET", "handed over", "ann", "EX", HOUR) == "+OK"
+    renew(node, "handed over", "ann")
+    node.process.send_signal(signal.SIGTERM)
+    node.process.wait(60)
+    with pods.killed(0):
+        assert are_renewed(peers, "handed over")
+
+
+def test_session_outlasts_a_crash_right_after_its_renewal(pods):
+    assert ask(pods.nodes[0], "SET", "crash", "ann", "EX", HOUR) == "+OK"
+    renew(pods.nodes[0], "crash", "ann")
+    with pods.killed(0):
+        pass
+    assert [ask(node, "GET", "crash") for node in pods.nodes] == [b"ann"] * 3

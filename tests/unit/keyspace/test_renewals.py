@@ -1,0 +1,261 @@
+"""Which commands are renewals, who waits for their acks, and what they do beside other pods' changes.
+
+In these clusters, the clocks stand still, and a write reaches the peers only if its client waits for them.
+"""
+
+import pytest
+
+from gossip.atomic.messages import Step
+from gossip.clock import MICROS
+from gossip.store.entries.attributes import encode_attributes
+from gossip.store.entries.entry import last_use
+from tests.support.fakes import NOON, exchange_between
+from tests.support.scripts import needs_lupa
+from tests.unit.keyspace.cluster import Cluster
+from tests.unit.keyspace.pods import SETTINGS, Pod
+
+AT_900 = NOON // MICROS + 900
+LONG = "v" * 50_000
+STRING, LONG_STRING, ITEM = "SET @ v EX 600", f"SET @ {LONG} EX 600", "set @ 7 600 1\r\nv"
+HASH, LONG_HASH = "HSET @ f v; EXPIRE @ 600", f"HSET @ f {LONG}; EXPIRE @ 600"
+
+RENEWALS = [
+    (STRING, "EXPIRE @ 900"),
+    (STRING, "PEXPIRE @ 900000"),
+    (STRING, f"EXPIREAT @ {AT_900}"),
+    (STRING, f"PEXPIREAT @ {AT_900}000"),
+    (STRING, "EXPIRE @ 900 GT"),
+    (STRING, "EXPIRE @ 900 xx"),
+    (STRING, "GETEX @ EX 900"),
+    (STRING, f"GETEX @ exat {AT_900}"),
+    (STRING, "SET @ v EX 900"),
+    (STRING, f"SET @ v PXAT {AT_900}000"),
+    (STRING, "SETEX @ 900 v"),
+    (STRING, "PSETEX @ 900000 v"),
+    (STRING, f"MULTI; EXPIREAT @ {AT_900}; EXEC"),
+    (STRING, "MULTI; GET @; EXPIRE @ 900; EXEC"),
+    (STRING, "MULTI; SETEX @ 900 v; EXEC"),
+    ("SET @ v EX 700; EXPIRE @ 600", "SETEX @ 900 v"),
+    (f"{STRING}; SET @2 v EX 600", "MULTI; EXPIRE @ 900; EXPIRE @2 900; EXEC"),
+    (HASH, "EXPIRE @ 900"),
+    ("SADD @ m; EXPIRE @ 600", "EXPIRE @ 900"),
+    ("ZADD @ 1 m; EXPIRE @ 600", "EXPIRE @ 900"),
+    ("INCR @; EXPIRE @ 600; INCR @", "EXPIRE @ 900"),
+    (LONG_STRING, "EXPIRE @ 900"),
+    (LONG_STRING, f"SETEX @ 900 {LONG}"),
+    (LONG_HASH, f"PEXPIREAT @ {AT_900}000"),
+    (ITEM, "touch @ 900"),
+    (ITEM, "mg @ T900"),
+    (f"set @ 7 600 50000\r\n{LONG}", "touch @ 900"),
+]
+"""Commands that leave a key 600 s, and a command that renews it for 900 s."""
+
+OTHER_CHANGES = [
+    ("SET @ v", "EXPIRE @ 900"),
+    ("SET @ v", "SETEX @ 900 v"),
+    ("SET @ v EX 1000", "EXPIRE @ 900"),
+    ("SET @ v EX 1000", "SETEX @ 900 v"),
+    ("SET @ v EX 449", "EXPIRE @ 900"),
+    ("SET @ v EX 449", "SETEX @ 900 v"),
+    (f"SET @ {LONG} EX 449", "EXPIRE @ 900"),
+    (STRING, "SETEX @ 900 w"),
+    (STRING, "SET @ v EX 900 XX"),
+    (STRING, "MULTI; SETEX @ 800 w; EXPIRE @ 900; SETEX @ 900 x; EXEC"),
+    (STRING, "WATCH @; MULTI; EXPIRE @ 900; EXEC"),
+    (STRING, "EXPIRE @ 900; WAIT 2 0"),
+    (STRING, "POST /renew?k=@&ttl=900&wait=all"),
+    (ITEM, "SETEX @ 900 v"),
+    (ITEM, "set @ 7 900 1\r\nv"),
+    ("SET @ 1 EX 600; INCR @; DECR @", "SETEX @ 900 1"),
+]
+"""The nearest commands that give a key 900 s, and whose reply waits."""
+
+
+def ttls(cluster, key=b"cache/k"):
+    return [entry and (entry.expires_at - NOON) // MICROS for entry in (node.store.get(key) for node in cluster.nodes)]
+
+
+def heal(cluster):
+    for node in cluster.nodes[1:] * 2:
+        exchange_between(cluster.first.store, node.store)
+
+
+def run(first, then, wait="all", **options):
+    """Returns a cluster in which all nodes have the result of `first`, and the first node has then run `then`."""
+    cluster = Cluster(3, **options)
+    with Pod(cluster.first, wait) as pod:
+        pod.run(first, "cache/k")
+        heal(cluster)
+        pod.run(then, "cache/k")
+    return cluster
+
+
+def short_id(text):
+    return text.replace(LONG, "LONG")
+
+
+@pytest.mark.parametrize(("first", "renewal"), RENEWALS, ids=short_id)
+def test_renewal_is_answered_before_the_peers_have_it(first, renewal):
+    assert ttls(run(first, renewal)) == [900, 600, 600]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setting", ["cached", "protected", "allkeys-lru"])
+def test_renewal_does_not_wait_under_any_eviction_policy(setting):
+    assert [row for row in RENEWALS if ttls(run(*row, **SETTINGS[setting])) != [900, 600, 600]] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", ["majority", "2"])
+def test_renewal_waits_under_another_wait_setting(wait):
+    assert [row for row in RENEWALS if ttls(run(*row, wait)) != [900, 900, 900]] == []
+
+
+@pytest.mark.parametrize(("first", "change"), OTHER_CHANGES, ids=short_id)
+def test_other_change_waits(first, change):
+    assert ttls(run(first, change)) == [900, 900, 900]
+
+
+@pytest.mark.parametrize(
+    ("left", "new", "at_peers"), [(60, 61, 60), (60, 120, 60), (60, 121, 121), (59, 60, 60), (86400, 86401, 86400)]
+)
+@pytest.mark.parametrize("command", ["EXPIRE @ {}", "SET @ v EX {}"])
+def test_renewal_needs_a_minute_left_and_at_most_doubles_it(command, left, new, at_peers):
+    assert ttls(run(f"SET @ v EX {left}", command.format(new))) == [new, at_peers, at_peers]
+
+
+def with_session(**options):
+    return run(STRING, "PING", **options)
+
+
+def behind_a_partition(cluster, there, here, wait="all"):
+    """Runs commands at the last node and, a second later, at the first. Neither hears of the other's until the end."""
+    cluster.is_lost = lambda node_id, step: True
+    with Pod(cluster.last, "0") as pod:
+        pod.run(there, "cache/k")
+    cluster.advance(MICROS)
+    with Pod(cluster.first, wait) as pod:
+        pod.run(here, "cache/k")
+    heal(cluster)
+
+
+@pytest.mark.parametrize("setting", ["unset", "protected"])
+@pytest.mark.parametrize("renewal", ["EXPIRE @ 900", "SETEX @ 900 v", "touch @ 900"])
+@pytest.mark.parametrize(
+    ("change", "value"), [("DEL @", None), ("FLUSHALL", None), ("SET @ w EX 60", b"w"), ("PUT /map?k=@ w", b"w")]
+)
+def test_renewal_undoes_no_change_of_another_pod(setting, renewal, change, value):
+    cluster = with_session(**SETTINGS[setting])
+    behind_a_partition(cluster, change, renewal)
+    assert cluster.values(b"cache/k") == [value] * 3
+
+
+@pytest.mark.parametrize(
+    "renewal",
+    [
+        "MULTI; SETEX @ 900 v; SETEX other 900 v; EXEC",
+        pytest.param("EVAL redis.call('SETEX',KEYS[1],900,'v') 1 @", marks=needs_lupa),
+    ],
+)
+def test_renewal_within_an_atomic_command_undoes_no_delete(renewal):
+    cluster = with_session()
+    behind_a_partition(cluster, "DEL @", renewal)
+    assert cluster.values(b"cache/k") == [None] * 3
+
+
+def test_renewal_that_misses_its_majority_undoes_no_delete():
+    cluster = with_session()
+    cluster.last.store.delete([b"cache/k"])
+    cluster.is_lost = lambda node_id, step: True
+    cluster.advance(MICROS)
+    with Pod(cluster.first, "majority") as pod:
+        assert pod.redis.ask("SETEX", "cache/k", 900, "v").startswith("-NOREPLICAS")
+    heal(cluster)
+    assert cluster.values(b"cache/k") == [None] * 3
+
+
+@pytest.mark.parametrize(("write", "wait", "value"), [("SETEX @ 900 w", "all", b"w"), ("SETEX @ 900 v", "0", b"v")])
+def test_later_write_still_wins_over_a_delete(write, wait, value):
+    cluster = with_session()
+    behind_a_partition(cluster, "DEL @", write, wait)
+    assert cluster.values(b"cache/k") == [value] * 3
+
+
+def test_rewrite_during_the_bootstrap_wins_over_a_value_that_the_node_lacks():
+    cluster = Cluster(3, is_bootstrapped=False)
+    cluster.write(b"k", b"v", encode_attributes(NOON + 600 * MICROS, flags=0))
+    cluster.last.store.put(b"k", b"w")
+    cluster.advance(MICROS)
+    with Pod(cluster.first) as pod:
+        pod.redis.ask("SETEX", "k", 900, "v")
+    assert cluster.values(b"k") == [b"v"] * 3
+
+
+def test_renewal_of_a_counter_loses_no_increment():
+    cluster = run("INCR @; EXPIRE @ 600", "PING")
+    behind_a_partition(cluster, "INCR @", "EXPIRE @ 899")
+    assert (cluster.values(b"cache/k"), ttls(cluster)) == ([b"2"] * 3, [900] * 3)
+
+
+def test_renewed_value_that_a_peer_has_evicted_returns():
+    cluster = with_session()
+    used = last_use(cluster.last.store.get(b"cache/k"))
+    cluster.advance(MICROS)
+    cluster.last.store.cache.adopt_watermarks(used, used, cluster.last.store.issue_timestamp())
+    cluster.last.store.remove_expired()
+    assert cluster.values(b"cache/k") == [b"v", b"v", None]
+    with Pod(cluster.first) as pod:
+        pod.run("SETEX @ 899 v", "cache/k")
+    heal(cluster)
+    assert ttls(cluster) == [900] * 3
+
+
+def test_atomic_command_at_another_pod_keeps_a_renewal_that_was_not_pushed():
+    cluster = run(HASH, "EXPIRE @ 900")
+    with Pod(cluster.last) as pod:
+        pod.run("HSET @ f w", "cache/k")
+    assert ttls(cluster) == [900] * 3
+
+
+def test_renewal_fails_a_watch_at_another_pod():
+    cluster = with_session()
+    with Pod(cluster.last) as watcher, Pod(cluster.first) as other:
+        watcher.run("WATCH @; MULTI; SET @ w", "cache/k")
+        other.run("SETEX @ 900 v", "cache/k")
+        assert watcher.redis.ask("EXEC") is None
+
+
+def test_rewrite_of_a_reserved_key_is_answered_at_once():
+    cluster = with_session()
+    cluster.hold(b"cache/k")
+    with Pod(cluster.first) as pod:
+        pod.run("SETEX @ 900 v", "cache/k")
+    cluster.hold(b"cache/k", Step.RELEASE)
+    assert ttls(cluster) == [900, 600, 600]
+
+
+@pytest.mark.parametrize(("value", "changes"), [("v", 0), ("w", 1)])
+def test_watchers_see_a_rewrite_only_of_other_bytes(value, changes):
+    cluster = with_session()
+    cluster.first.store.changes.start(wake=lambda: None)
+    with Pod(cluster.first) as pod:
+        pod.run(f"SETEX @ 900 {value}", "cache/k")
+    assert cluster.first.store.changes.latest == changes
+
+
+def test_renewal_that_does_not_wait_by_its_setting_is_pushed_like_any_write():
+    cluster = with_session()
+    cluster.first.store.outbox.start(wake=lambda: None)
+    with Pod(cluster.first, "0") as pod:
+        pod.run("EXPIRE @ 900", "cache/k")
+    assert cluster.first.store.outbox.take() == [b"cache/k"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", ["all", "0"])
+def test_wait_counts_more_renewals_than_a_client_lists(wait):
+    cluster, keys = Cluster(3), [f"session:{number:032}" for number in range(1000)]
+    with Pod(cluster.first, wait) as pod:
+        pod.redis.pipeline([*(("SETEX", key, 600, "v") for key in keys), ("WAIT", 2, 0)])
+        assert pod.redis.pipeline([*(("EXPIRE", key, 900) for key in keys), ("WAIT", 2, 0)])[-1] == 2
+    assert {ttl for key in keys for ttl in ttls(cluster, key.encode())} == {900}
