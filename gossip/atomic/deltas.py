@@ -34,6 +34,12 @@ def find_bases(store: Store, keys: Iterable[bytes]) -> dict[bytes, Entry]:
     return bases
 
 
+def shared_bases(store: Store, theirs: Entries) -> set[bytes]:
+    """Returns the keys of a peer's entries whose value this node has, too, and is long enough for a delta."""
+    long = {key: write_of(entry) for key, entry in theirs if len(entry.value or b"") >= MIN_BASE_BYTES}
+    return {key for key, own in store.get_all_stored(long) if own.value and write_of(own) == long[key]}
+
+
 def shrink_commit(entries: Entries, bases: Mapping[bytes, Entry]) -> DeltaCommit | None:
     """Returns a commit's entries with deltas from their bases; None if no delta pays, or one push can't hold them."""
     if len(entries) > MAX_DELTA_ENTRIES:

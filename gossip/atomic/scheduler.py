@@ -12,7 +12,7 @@ The replicator's thread calls `step`, so a job needs no thread while it waits fo
 import math
 import random
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -52,6 +52,7 @@ from gossip.sync.blind_deletes import BlindDeletes
 from gossip.sync.peers.membership import Membership
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
+from gossip.sync.push.renewals import Renewals
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
 
@@ -122,6 +123,7 @@ class Scheduler:
         store: Store,
         peers: Membership,
         protocol: PeerProtocol,
+        renewals: Renewals,
         blind_deletes: BlindDeletes,
         environment: Environment,
     ) -> None:
@@ -129,13 +131,14 @@ class Scheduler:
         now, rng = environment.now, environment.rng
         reservations, turns = Reservations(now), Turns(store.node_id, now)
         participant = Participant(
-            store, reservations, turns, protocol, environment.mutex, self.on_release, environment.consents
+            store, reservations, turns, protocol, renewals, environment.mutex, self.on_release, environment.consents
         )
         self.node = node = LocalNode(
             store, peers, reservations, turns, participant, blind_deletes, environment.isolate, now, rng
         )
         self.folder = Folder(store, peers, self.submit, now, rng)
         self._protocol = protocol
+        self._renewals = renewals
         self._environment = environment
         self._submitted: deque[Job] = deque()
         self._queue = JobQueue(node, self._fail)
@@ -153,8 +156,10 @@ class Scheduler:
         self._is_urgent = False
         """Whether to form groups without gathering, because a job would otherwise miss its turn."""
 
-    def submit(self, jobs: Iterable[Job]) -> None:
+    def submit(self, jobs: Collection[Job]) -> None:
         """Queues jobs, and returns at once."""
+        for job in jobs:
+            self._renewals.hurry_long(job.keys)  # or each vote would have the whole value
         self._submitted.extend(jobs)
         if not (self._has_changed and self._gathering.wants_more(self._waiting)):
             self._environment.wake()

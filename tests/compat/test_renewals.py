@@ -3,10 +3,12 @@
 import random
 import re
 import signal
+import time
 
 import pytest
 import requests
 
+from gossip.sync.push.renewals import JUST_WRITTEN_SECONDS
 from tests.support.deployment import Deployment
 from tests.support.nodes import ROOT, wait_until
 from tests.support.releases import check_out
@@ -97,3 +99,14 @@ def test_session_outlasts_a_crash_right_after_its_renewal(pods):
     with pods.killed(0):
         pass
     assert [ask(node, "GET", "crash") for node in pods.nodes] == [b"ann"] * 3
+
+
+@pytest.mark.parametrize("writer", [0, 1], ids=["same pod", "other pod"])
+def test_write_to_a_long_hash_keeps_a_renewal_that_is_on_its_way(pods, writer):
+    key = f"hash:{writer}"
+    assert [ask(pods.nodes[0], "HSET", key, "data", LONG), ask(pods.nodes[0], "EXPIRE", key, HOUR)] == [1, 1]
+    time.sleep(2 * JUST_WRITTEN_SECONDS)
+    assert ask(pods.nodes[0], "EXPIRE", key, HOUR + 1000) == 1
+    assert ask(pods.nodes[writer], "HSET", key, "user", "ann") == 1
+    assert [ask(node, "HGET", key, "user") for node in pods.nodes] == [b"ann"] * 3
+    assert are_renewed(pods.nodes, key)

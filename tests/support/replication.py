@@ -85,6 +85,7 @@ class Cluster:
 
     def _settle(self):
         while True:
+            self.group_commit.send_renewals(self.clock.now)
             due = min(self.group_commit.step(self.clock.now), self.pusher.step(self.clock.now))
             ready = [address for address, pushes in self.links.items() if pushes and address not in self.hanging]
             if not ready and due > self.clock.now:

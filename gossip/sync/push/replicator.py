@@ -128,7 +128,7 @@ class Replicator(Daemon):
         """
         deadline = time.monotonic() + timeout
         self._drain_is_requested = True
-        self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.is_sending), deadline)
+        self._wait_until(lambda: not (self._pusher.has_own_work or self._group_commit.has_work), deadline)
         if self._fanout:  # without pushes, no peer needs to be told
             announce_leave(self._protocol, self._client, deadline)
         self._wait_until(lambda: not self._pusher.has_relays, deadline)
@@ -166,7 +166,10 @@ class Replicator(Daemon):
 
     def _step(self) -> float:
         """Queues the messages that are due for peers. Returns when the next ones are due, in monotonic seconds."""
-        atomic_due = self._step_atomic(time.monotonic())
+        now = time.monotonic()
+        # Renewals go first, so that a reservation of their keys follows them on each link.
+        self._group_commit.send_renewals(until=math.inf if self._drain_is_requested else now)
+        atomic_due = self._step_atomic(now)
         now = time.monotonic()
         if not self._drain_is_requested:
             return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))
@@ -174,6 +177,5 @@ class Replicator(Daemon):
             if not self._pusher.is_draining:
                 self._pusher.drain()
                 self._links.read_deferred_acks()
-            self._group_commit.send_renewals(until=math.inf)
             self._stepped.notify_all()
             return min(atomic_due, self._group_commit.step(now), self._pusher.step(now))

@@ -171,7 +171,9 @@ class Node:
             view=lambda draft: draft,
             on_group=lambda: None,
         )
-        self._scheduler = scheduler = Scheduler(self.store, sync.peers, sync.protocol, sync.blind_deletes, environment)
+        self._scheduler = scheduler = Scheduler(
+            self.store, sync.peers, sync.protocol, sync.replicator.renewals, sync.blind_deletes, environment
+        )
         self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
         self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)
         self._step_at = math.inf

@@ -5,10 +5,12 @@ In these clusters, the clocks stand still, and a write reaches the peers only if
 
 import pytest
 
-from gossip.atomic.messages import Step
+from gossip.atomic.messages import Step, VoteRequest, decode_vote, encode_request
+from gossip.atomic.participant import checksums
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import last_use
+from gossip.sync.wire import codec
 from tests.support.fakes import NOON, exchange_between
 from tests.support.scripts import needs_lupa
 from tests.unit.keyspace.cluster import Cluster
@@ -259,3 +261,37 @@ def test_wait_counts_more_renewals_than_a_client_lists(wait):
         pod.redis.pipeline([*(("SETEX", key, 600, "v") for key in keys), ("WAIT", 2, 0)])
         assert pod.redis.pipeline([*(("EXPIRE", key, 900) for key in keys), ("WAIT", 2, 0)])[-1] == 2
     assert {ttl for key in keys for ttl in ttls(cluster, key.encode())} == {900}
+
+
+# Long values
+
+
+@pytest.mark.parametrize(("first", "entries"), [(HASH, 1), (LONG_HASH, 0)], ids=["short", "long"])
+def test_vote_leaves_a_long_value_out_while_its_renewal_is_on_its_way(first, entries):
+    cluster = run(first, "EXPIRE @ 900")
+    keys = [b"cache/k"]
+    request = VoteRequest(
+        Step.RESERVE, 1, cluster.last.store.issue_timestamp(), keys, checksums(cluster.last.store, keys)
+    )
+    vote, sent = cluster.first.atomic.participant.answer(3, encode_request(request))
+    assert (len(sent), decode_vote(vote, 1).is_truncated) == (entries, not entries)
+
+
+def test_sync_lets_the_renewal_of_a_long_value_go_first():
+    cluster = run(LONG_STRING, "PING")
+    cluster.advance(MICROS)
+    with Pod(cluster.first) as pod:
+        pod.run("EXPIRE @ 900", "cache/k")
+    renewals, opening = cluster.first.sync.replicator.renewals, cluster.last.sync.protocol.opening_message()
+    assert renewals.take(until=cluster.first.clock.now) == []
+    cluster.first.peer_services.responder.answer(codec.encode(opening), "10.0.0.3")
+    assert [[*batch.keys] for batch in renewals.take(until=cluster.first.clock.now)] == [[b"cache/k"]]
+
+
+@pytest.mark.parametrize(("first", "at_peers"), [(HASH, 600), (LONG_HASH, 900)], ids=["short", "long"])
+def test_renewal_of_a_long_value_reserves_a_key_on_which_pods_take_turns(first, at_peers):
+    cluster = run(first, "PING")
+    cluster.first.atomic.scheduler.node.turns.note_waiting([b"cache/k"], node_id=3)
+    with Pod(cluster.first) as pod:
+        pod.run("EXPIRE @ 900", "cache/k")
+    assert ttls(cluster) == [900, at_peers, at_peers]

@@ -12,7 +12,7 @@ from tests.support.fakes import NOON
 from tests.support.replication import Cluster
 
 
-def renew(cluster, *keys, value=b"v"):
+def renew(cluster, *keys, value=b"v", age_seconds=60):
     """Gives all nodes values with a TTL, and renews them at this node. Returns the last batch."""
     for key in keys:
         entry, _ = cluster.store.write(key, value, encode_attributes(NOON + 600 * MICROS))
@@ -20,7 +20,7 @@ def renew(cluster, *keys, value=b"v"):
         for store in cluster.stores.values():
             store.merge([(key, entry)])
         cluster.store.set_expiry(key, NOON + 900 * MICROS, on_renewal=lambda _: None)
-        batch = cluster.renewals.add(key, len(value))
+        batch = cluster.renewals.add(key, len(value), age_seconds)
     return batch
 
 
@@ -71,13 +71,30 @@ def test_hung_peer_delays_neither_the_next_batch_nor_a_write():
     assert (messages_at(cluster, healthy), write.result) == ([[b"a"], [b"b"], [b"c"]], (1, True))
 
 
-def test_long_value_goes_at_once_as_a_delta_and_whole_to_a_peer_that_does_not_rebuild_it():
+@pytest.mark.parametrize(
+    ("size", "age_seconds", "hurried", "delay"),
+    [
+        (50_000, 60, [], 0.2),
+        (50_000, 0.01, [], 0),
+        (50_000, 60, [b"k"], 0),
+        (50_000, 60, [b"j"], 0.2),
+        (200, 0.01, [b"k"], 0.2),
+    ],
+)
+def test_long_value_goes_at_once_if_a_command_is_likely_to_reserve_it(size, age_seconds, hurried, delay):
+    cluster = Cluster()
+    renew(cluster, b"k", value=bytes(size), age_seconds=age_seconds)
+    cluster.renewals.hurry_long(hurried)
+    assert cluster.renewals.due_at - cluster.clock.now == pytest.approx(delay)
+
+
+def test_long_value_goes_as_a_delta_and_whole_to_a_peer_that_does_not_rebuild_it():
     cluster = Cluster(peers=1)
     renew(cluster, b"k", value=bytes(50_000))
-    cluster.group_commit.step(cluster.clock.now)
+    cluster.group_commit.send_renewals(until=math.inf)
     ((push, _),) = cluster.links[cluster.addresses[0]]
     assert len(push.encoded) < 400
-    cluster.run(0.06)  # these peers ignore deltas
+    cluster.run(0.16)  # these peers ignore deltas
     assert cluster.stores[cluster.addresses[0]].get(b"k").expires_at == NOON + 900 * MICROS
 
 
