@@ -1,6 +1,6 @@
-"""Finds *mistyped* flags, such as the string `False`. For these, OpenFeature returns the application's default.
+"""The boolean words, and *mistyped* flags, for which OpenFeature returns the application's default.
 
-Invariant: a warning shows no value but a spelling of the four boolean words.
+Invariant: a warning shows no value.
 """
 
 import logging
@@ -12,10 +12,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.keys.flags import FLAG_PREFIX
 from gossip.store.store import Store
 
-BOOLEANS = {"on": True, "off": False}
-"""Words that count as boolean flag values, in addition to JSON's `true` and `false`."""
-
-_WORDS = {*BOOLEANS, "true", "false"}
+_BOOLEANS = {"true": True, "false": False, "on": True, "off": False}
 
 _MAX_LENGTH = 64
 """A longer value is not examined. A boolean word is shorter, even in UTF-16 with a line break."""
@@ -26,12 +23,9 @@ _MAX_REMEMBERED = 1_000
 log = logging.getLogger("gossipcar.serving")
 
 
-def explain_boolean(key: bytes, value: bytes) -> str:
-    """Returns the warning for a flag that only its letter case keeps from being a boolean; empty for other values."""
-    word = _word_of(value) if key.startswith(FLAG_PREFIX) else ""
-    if word in _WORDS or word.lower() not in _WORDS:
-        return ""
-    return f"{_subject(key)} is the string {word}, not a boolean; write {word.lower()}"
+def boolean_of(text: str) -> bool | None:
+    """Returns the boolean that a flag's text stands for, in any letter case; None if it is no boolean word."""
+    return _BOOLEANS.get(text.strip().lower())
 
 
 def explain_emptied(key: bytes, old: Entry | None) -> str:
@@ -45,15 +39,11 @@ def explain_emptied(key: bytes, old: Entry | None) -> str:
 
 
 def is_boolean(value: bytes) -> bool:
-    """Returns whether a value is a boolean word, in any letter case."""
-    return _word_of(value).lower() in _WORDS
-
-
-def _word_of(value: bytes) -> str:
+    """Returns whether a value is a boolean word."""
     try:
-        return to_utf8(value).decode().strip() if len(value) <= _MAX_LENGTH else ""
+        return len(value) <= _MAX_LENGTH and boolean_of(to_utf8(value).decode()) is not None
     except UnicodeDecodeError:
-        return ""
+        return False
 
 
 def explain_quoted_number(key: bytes, value: bytes) -> str:
@@ -73,7 +63,7 @@ def _subject(key: bytes) -> str:
 
 
 class MistypedFlags:
-    """The flags in the map that were meant as booleans, whichever protocol or peer wrote them."""
+    """The boolean flags in the map that have become empty, whichever protocol or peer wrote them."""
 
     def __init__(self, store: Store) -> None:
         """Call this while the store is empty."""
@@ -86,9 +76,7 @@ class MistypedFlags:
         if not key.startswith(FLAG_PREFIX) or (old and new and old.value == new.value):
             return
         self._problems.pop(key, None)
-        if not new or new.value is None:
-            return
-        problem = explain_boolean(key, new.value) if new.value else explain_emptied(key, old)
+        problem = explain_emptied(key, old) if new and new.value == b"" else ""
         if problem and len(self._problems) < _MAX_REMEMBERED:
             self._problems[key] = problem
 

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from gossip.input.errors import InvalidInput
-from gossip.input.flag_types import explain_boolean, explain_quoted_number
+from gossip.input.flag_types import explain_quoted_number
 from gossip.input.json_input import (
     InvalidExpiry,
     check_form,
@@ -89,7 +89,7 @@ def parse_seeds(text: bytes, prefix: str, max_keys: int, max_value_bytes: int) -
 def explain_flags(items: Mapping[bytes, Item], prefix: str, are_strings: Iterable[bool]) -> list[str]:
     """Returns a sentence for each flag that seems mistaken. `are_strings` says which values were in quotes."""
     mistyped = (
-        explain_boolean(key, item.value) or (explain_quoted_number(key, item.value) if is_string else "")
+        explain_quoted_number(key, item.value) if is_string else ""
         for (key, item), is_string in zip(items.items(), are_strings, strict=True)
     )
     return [*filter(None, [explain_missing_flags(items, prefix)]), *islice(filter(None, mistyped), MAX_WARNINGS)]

@@ -18,7 +18,7 @@ from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
-from gossip.input.flag_types import BOOLEANS
+from gossip.input.flag_types import boolean_of
 from gossip.input.json_input import MAX_JSON_ELEMENTS, parse_json, parse_lock_for
 from gossip.input.text import to_utf8
 from gossip.keyspace.effect import READ
@@ -213,7 +213,7 @@ def _check_context(request: Request) -> None:
 def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     """Returns one feature flag in OpenFeature's result format (OFREP).
 
-    The stored value is read as `on` or `off`, as JSON, or else as a string. Raises _EvaluationError if it is not text:
+    The stored value is read as a boolean word, as JSON, or else as a string. Raises _EvaluationError if it is not text:
     UTF-8, with or without a byte order mark, or UTF-16 with one.
     """
     try:
@@ -224,7 +224,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
         ) from None
     if sum(map(text.count, '",[{')) > MAX_JSON_ELEMENTS:
         raise _EvaluationError("PARSE_ERROR", "the value of this flag has too many elements; split it into several")
-    value: Any = BOOLEANS.get(text.strip())
+    value: Any = boolean_of(text)
     if value is None:
         try:
             value = parse_json(text.encode())

@@ -23,7 +23,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, input_error, parse_attributes
 from gossip.input.errors import InvalidInput
-from gossip.input.flag_types import explain_boolean, explain_emptied
+from gossip.input.flag_types import explain_emptied
 from gossip.input.json_input import MAX_ITEMS, parse_items, parse_lock_for
 from gossip.input.validation import check_content_type, refuse_marker
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
@@ -259,9 +259,7 @@ def write_value(services: ApiServices, request: Request) -> Response:
     key = _path_key(request)
     emptied = "" if request.has_body else explain_emptied(key, services.store.get(key))
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
-    if problem := emptied or explain_boolean(key, request.body):
-        return with_warnings([problem], response)
-    return response
+    return with_warnings([emptied], response) if emptied else response
 
 
 def delete_value(services: ApiServices, request: Request) -> Response:

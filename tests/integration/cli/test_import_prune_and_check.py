@@ -100,10 +100,11 @@ def test_unacked_import_prunes_and_says_so(import_file):
 
 
 def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
-    (tmp_path / "FILE").write_text(json.dumps({"flags/a": "False", "b": "x" * 1024}))
+    (tmp_path / "FILE").write_text(json.dumps({"flags/a": "20", "b": "x" * 1024}))
     assert check()[::2] == (
         0,
-        "gossipcar: warning: FILE: the flag 'a' is the string False, not a boolean; write false\n",
+        "gossipcar: warning: FILE: the flag 'a' is a number, despite its quotes; for a number, remove them; for text, "
+        'write it like "\\"1.10\\""\n',
     )
     status, _, error = check(MAX_STORE_BYTES="1024")
     assert (status, error.splitlines()[1]) == (1, "gossipcar: FILE does not fit into MAX_STORE_BYTES=1024")

@@ -217,7 +217,7 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
         urls = [f"{node.url}/ofrep/v1/evaluate/flags/beta" for node in nodes]
         return [requests.post(url, json={}, timeout=10).json().get("value") for url in urls]
 
-    change, ship = in_kubernetes("use/flags")
+    (ship,) = in_kubernetes("use/flags")
     ask, search_logs, repair = for_a_wrong_value()
     nodes = cluster.nodes
     wait_until(lambda: all(node.is_ready() for node in nodes) and are_in_sync(nodes))
@@ -233,10 +233,9 @@ def test_flag_is_tested_shipped_changed_and_traced(gossipcar, cluster: Cluster) 
     cluster.run(ship)
     assert beta_at(*nodes) == [True] * 3
 
-    # Change it, by mistake to a string. Another pod notices that without a read.
-    cluster.run(change)
-    wait_until(lambda: "the flag 'beta' is the string False" in nodes[1].stats()["warnings"], what="the warning")
-    assert beta_at(*nodes) == ["False"] * 3
+    # Change it, by mistake to a string.
+    cluster.run(repair._replace(command=repair.command.replace("false", "no")))
+    assert beta_at(*nodes) == ["no"] * 3
 
     # Find who changed it, also after that pod has gone.
     written = json.loads(cluster.run(ask))

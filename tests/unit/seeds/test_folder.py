@@ -88,17 +88,14 @@ def test_value_of_one_line_loses_its_line_break_and_others_stay(tmp_path, conten
     assert load(tmp_path) == ({"flags/a": value}, [])
 
 
-def test_hidden_files_are_no_keys_and_a_subfolder_or_a_mistyped_flag_is_named(tmp_path):
+def test_hidden_files_are_no_keys_and_a_subfolder_is_named(tmp_path):
     write_files(
         tmp_path, {".hidden": b"1", "a~": b"1", "a": b"False\n", "theme.json": b'{"a": 1}', "deploy.env": b"prod"}
     )
     (tmp_path / "old").mkdir()
     assert load(tmp_path) == (
         {"flags/a": b"False", "flags/theme.json": b'{"a": 1}', "flags/deploy.env": b"prod"},
-        [
-            "'old' is no file, and is ignored; move it out of the folder",
-            "the flag 'a' is the string False, not a boolean; write false",
-        ],
+        ["'old' is no file, and is ignored; move it out of the folder"],
     )
 
 

@@ -99,12 +99,10 @@ def test_keys_with_colons_get_no_advice(tmp_path):
 
 @pytest.mark.parametrize("typed", ["flags/", " flags/ ", '"flags/"', "flags/\r", "flags/,"])
 def test_prefix_goes_before_each_key(tmp_path, typed):
-    (tmp_path / "file").write_text('{"a": "False", "b/c": {"value": "1"}}')
+    (tmp_path / "file").write_text('{"a": "20", "b/c": {"value": "1"}}')
     items, problems = load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path / "file"), "SEED_PREFIX": typed}))
-    assert ([*items], problems) == (
-        [b"flags/a", b"flags/b/c"],
-        ["the flag 'a' is the string False, not a boolean; write false"],
-    )
+    assert [*items] == [b"flags/a", b"flags/b/c"]
+    assert [problem.partition(";")[0] for problem in problems] == ["the flag 'a' is a number, despite its quotes"]
 
 
 @pytest.mark.parametrize(("typed", "advice"), [("a/,b/", "give only one prefix"), ("flags/*", "so write flags/")])

@@ -1,4 +1,4 @@
-"""The warnings about flags whose type is not what their writer meant."""
+"""The boolean words, and the warnings about flags whose type is not what their writer meant."""
 
 import json
 
@@ -9,7 +9,7 @@ from gossip.observability.ignored_input import IgnoredInput
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api, seeds_in
 
-PROBLEM = "the flag 'a' is the string False, not a boolean; write false"
+PROBLEM = "the flag 'a' is now empty, not a boolean; some clients send no body for false, so write it as text"
 QUOTED_NUMBER = (
     "the flag 'a' is a number, despite its quotes; for a number, remove them; for text, write it like " + r'"\"1.10\""'
 )
@@ -21,17 +21,24 @@ def checked(flags):
 
 
 @pytest.mark.parametrize(
-    ("value", "word", "meant"),
-    [(b"False", "False", "false"), (b"OFF\r\n", "OFF", "off"), ("True\r\n".encode("utf-16"), "True", "true")],
+    ("value", "flag"),
+    [
+        *((word, False) for word in (b"false", b"False", b"FALSE", b"off", b"OFF\r\n", b" oFf ")),
+        *((word, True) for word in (b"on", b"On", b"TRUE", "True\r\n".encode("utf-16"))),
+        (b'"OFF"', "OFF"),
+        (b"Office", "Office"),
+        (b"NO", "NO"),
+        (b"Null", "Null"),
+        (b"false # until the audit", "false # until the audit"),
+    ],
 )
-def test_boolean_in_another_case_stays_a_string_and_its_writer_is_warned(value, word, meant):
+def test_boolean_words_count_in_any_letter_case(value, flag):
     api = Api()
-    flags = MistypedFlags(api.store)
     response = api.put("/map/flags/a", value)
-    problem = f"the flag 'a' is the string {word}, not a boolean; write {meant}"
-    assert (response.status, dict(response.headers)["Warning"]) == (201, f'299 - "{problem}"')
-    assert flags.problems() == [problem]
-    assert json.loads(text_of(api.post("/ofrep/v1/evaluate/flags/a", b"{}")))["value"] == word
+    assert (response.status, "Warning" in dict(response.headers), api.status.warnings()) == (201, False, [])
+    (of_all,) = json.loads(text_of(api.post("/ofrep/v1/evaluate/flags", b"{}")))["flags"]
+    assert json.loads(text_of(api.post("/ofrep/v1/evaluate/flags/a", b"{}"))) == of_all
+    assert repr(of_all["value"]) == repr(flag)
 
 
 @pytest.mark.parametrize("value", [b"false", b"off\n", b'"OFF"', b"NO", b"Office", b"1.10", b"", b"\xff\xfe\0"])
@@ -51,7 +58,8 @@ def test_flag_of_any_writer_is_logged_once_and_named_until_it_is_repaired(caplog
     flags = MistypedFlags(api.store)
     for _ in range(2):
         assert checked(flags) == []
-        api.store.put(b"flags/a", b"False")
+        api.store.put(b"flags/a", b"True")
+        api.store.put(b"flags/a", b"")
         assert checked(flags) == [PROBLEM]
         flags.log_new()
         repair(api)
@@ -62,7 +70,8 @@ def test_flag_of_any_writer_is_logged_once_and_named_until_it_is_repaired(caplog
 def test_ten_flags_are_named_at_a_time():
     api = Api()
     flags = MistypedFlags(api.store)
-    api.post("/map", {f"flags/{number}": {"value": "On"} for number in range(12)})
+    for value in ("On", ""):
+        api.post("/map", {f"flags/{number}": {"value": value} for number in range(12)})
     named = checked(flags)
     for problem in named:
         api.put("/map/flags/" + problem.split("'")[1], b"on")
@@ -74,8 +83,7 @@ def test_ten_flags_are_named_at_a_time():
     [
         ('"1.10"', [QUOTED_NUMBER]),
         ('"20"', [QUOTED_NUMBER]),
-        ('"False"', [PROBLEM]),
-        ('{"value": "False"}', [PROBLEM]),
+        ('"False"', []),
         *((right, []) for right in ("1.10", r'"\"1.10\""', '"1.10.0"', '"007"', '"1e999"', '"true"', '"off"')),
         ('{"value": "20"}', []),  # an entry's value needs its quotes
     ],

@@ -32,7 +32,7 @@ def parsed(response: Response) -> tuple[int, Any]:
 @pytest.mark.parametrize(
     ("stored", "value"),
     [
-        (b"on", True), (b"off\n", False), (b"true", True), (b"false", False), (b'"on"', "on"), (b"On", "On"),
+        (b"on", True), (b"off\n", False), (b"true", True), (b"false", False), (b'"on"', "on"), (b"On", True),
         (b"5", 5), (b"-2.5e3", -2500.0), (b'"5"', "5"), (b"blue", "blue"), (b'"blue"', "blue"), (b" a b ", " a b "),
         (b'{"a": 1}', {"a": 1}), (b"[1, 2]", [1, 2]), (b"", ""), (b"{a: 1}", "{a: 1}"), ("é".encode(), "é"),
         (b"NaN", "NaN"), (b"1e999", "1e999"), (b"[" * 21 + b"]" * 21, "[" * 21 + "]" * 21),
