@@ -23,7 +23,7 @@ from gossip.clock import UnixMicros
 from gossip.seeds.mounted import Content, Seed, file_fields
 from gossip.seeds.receipts import Digests, Receipt, decode_receipt
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.entry import DERIVED_ORIGIN, MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
+from gossip.store.entries.entry import MAX_ORIGIN, RESTORED_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
 from gossip.store.errors import ConditionFailed, StoreFull
 from gossip.store.store import Store
 
@@ -141,7 +141,7 @@ class ManagedPrefix:
         if not (seed and entry) or self._store.get(key):
             return
         if 0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable:
-            if self._store.merge([(key, Entry(entry.stamp + 1, DERIVED_ORIGIN, seed.value, seed.attributes))]).refused:
+            if self._store.merge([(key, Entry(entry.stamp + 1, RESTORED_ORIGIN, seed.value, seed.attributes))]).refused:
                 self.refused.add(key)
             else:
                 self.differing.discard(key)

@@ -20,10 +20,10 @@ from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
 from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
 from gossip.store.entries.entry import (
-    DERIVED_ORIGIN,
     INTERNAL,
     MAX_TYPE_BYTES,
     REVISED_SEED_TIME,
+    UNDATED_ORIGINS,
     Entry,
     apply_expiry,
     expiry_and_last_use,
@@ -259,7 +259,7 @@ class FeatureHooks(Hooks):
         is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
         if (
             is_new_write
-            and entry.origin != DERIVED_ORIGIN
+            and entry.origin not in UNDATED_ORIGINS
             and not (entry.attributes and _is_ttl_change(key, entry, old))
         ):
             self.replication_lag.add(now - stamp)

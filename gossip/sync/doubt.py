@@ -15,7 +15,7 @@ from collections.abc import Mapping
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.entry import DERIVED_ORIGIN, Entry, apply_expiry, write_of
+from gossip.store.entries.entry import UNDATED_ORIGINS, Entry, apply_expiry, write_of
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.hooks import Items
 from gossip.store.store import Store
@@ -61,8 +61,8 @@ class Doubt:
 
     def _is_old(self, entry: Entry) -> bool:
         _, origin = write_of(entry)
-        # A fold needs all nodes, so one after the last sync is this node's own.
-        writer = self._store.node_id if origin == DERIVED_ORIGIN else origin
+        # A fold needs all nodes, so one after the last sync is this node's own. Each node restores a value itself.
+        writer = self._store.node_id if origin in UNDATED_ORIGINS else origin
         return entry.stamp <= min(self._collected_until, self._synced_until.get(writer, self._others_until))
 
     def remove(self, items: Items) -> None:

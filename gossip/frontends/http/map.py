@@ -33,7 +33,7 @@ from gossip.net.http.response import OCTET_STREAM, HttpError, Response, with_war
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
-from gossip.store.entries.entry import DERIVED_ORIGIN, REVISED_SEED_TIME, Condition, Entry, entry_size
+from gossip.store.entries.entry import REVISED_SEED_TIME, UNDATED_ORIGINS, Condition, Entry, entry_size
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining
 
@@ -240,7 +240,8 @@ def read_value(services: ApiServices, request: Request) -> Response:
         # If-Modified-Since is honoured only if Last-Modified changes with every change of the value (`has_date`). That
         # is not so for a counter, parts of which can expire, or for initial values from SEED_FILE, whose fixed
         # timestamps (at most REVISED_SEED_TIME) stay the same when the file is edited, or for a derived value.
-        has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME and entry.origin != DERIVED_ORIGIN
+        is_dated = entry.stamp > REVISED_SEED_TIME and entry.origin not in UNDATED_ORIGINS
+        has_date = is_dated and not keyspace.is_counter(key)
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
     if entry.value_type is not STRING:

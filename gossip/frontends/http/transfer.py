@@ -13,6 +13,7 @@ Invariants:
 """
 
 import io
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -50,6 +51,10 @@ _RECORD_OVERHEAD_BYTES = 512 * 1024
 _SWITCHES = ("evictable", "flushable", "counter")
 _MAX_NUMBERS = {"flags": 2**32 - 1, "leaseFlags": 255}
 _FIELDS = FieldNames("key", "value", "base64", "ttl", "expiry", "contentType", *_SWITCHES, *_MAX_NUMBERS)
+
+
+_NEGATIVE_TOTAL = re.compile(rb"-[1-9][0-9]*")
+"""Exports of 0.15 also call some flags counters. As a PN-counter, the flag `-007` would become `-7`."""
 
 
 class _Record(NamedTuple):
@@ -179,7 +184,7 @@ def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:
     # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
     # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
     for record in records:
-        if record.is_counter and record.item.value.startswith(b"-"):
+        if record.is_counter and _NEGATIVE_TOTAL.fullmatch(record.item.value):
             with suppress(WriteRefused):
                 keyspace.add(record.key, 0)
 

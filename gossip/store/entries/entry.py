@@ -59,8 +59,14 @@ The time is in 2020, so every real write beats it. With `MAX_TTL_SECONDS`, it al
 """
 
 DERIVED_ORIGIN = 0
-"""The origin of a value that no client has written, and whose stamp doesn't say when the key changed: a counter's fold,
-or a managed key's value after a write has expired."""
+"""The origin of a counter's fold."""
+
+RESTORED_ORIGIN = 2**32
+"""The origin of a managed key's value that follows another entry directly, such as an expired write. It lies above the
+origins of a fold's revisions."""
+
+UNDATED_ORIGINS = DERIVED_ORIGIN, RESTORED_ORIGIN
+"""The origins of values that no client has written, and whose stamps don't say when the key changed."""
 
 MAX_ORIGIN = 2**64 - 1
 MAX_REVISION = 2**32 - 1

@@ -1,8 +1,12 @@
 """A managed key has the file's value again when a write with a TTL expires, but not after a delete."""
 
+import json
+
 import pytest
 
 from gossip.keyspace.attributes import make_attributes
+from tests.support.fakes import text_of
+from tests.unit.frontends.http.api import Api
 from tests.unit.seeds.pods import A, B
 
 
@@ -68,3 +72,19 @@ def test_returned_value_is_modified_for_a_cache_and_is_no_replication_lag(cluste
     cluster.step()
     response = pod.api.get("/map/flags/beta", If_Modified_Since=date)
     assert (response.status, b"".join(response.body), pod.store.replication_lag.total_micros) == (200, b"on", 0)
+
+
+@pytest.mark.parametrize("value", ["on", "-007", "-7"])
+def test_returned_value_is_no_counter(cluster, value):
+    pod = cluster.start({"flags/a": value})
+    pod.api.put("/map/flags/a?ttl=1", b"kill")
+    cluster.step()
+    assert json.loads(text_of(pod.api.post("/export", b""))) == {"key": "flags/a", "value": value}
+    assert pod.api.post("/renew?k=flags/a&ttl=60").status == 204
+
+
+@pytest.mark.parametrize(("value", "is_counter"), [("-007", False), ("-0", False), ("-x", False), ("-70", True)])
+def test_returned_value_that_0_15_has_exported_as_a_counter_is_imported_unchanged(value, is_counter):
+    api, record = Api(), {"key": "flags/a", "value": value}
+    assert api.post("/import", json.dumps(record | {"counter": True}).encode()).status == 200
+    assert json.loads(text_of(api.post("/export", b""))) == record | ({"counter": True} if is_counter else {})
