@@ -7,6 +7,7 @@ import heapq
 from collections.abc import Callable, Collection
 
 from gossip.clock import format_time
+from gossip.store.entries.attributes import has_revision
 from gossip.store.entries.revisions import is_seed
 from gossip.store.store import Store
 
@@ -30,11 +31,12 @@ class KeyNames:
         entry = self._store.get(key)
         if entry is None:
             return "no value"
+        renewal = ", renewed since" if has_revision(entry.attributes) else ""
         if is_seed(entry):
-            return "from another version of the file"
+            return f"from the file{renewal}" if renewal else "from another version of the file"
         pod = self._pod_of(entry.origin)
         writer = ascii(pod) if pod else f"the node {entry.origin:016x}"
-        return f"written by {writer} at {format_time(entry.stamp)}"
+        return f"written by {writer} at {format_time(entry.stamp)}{renewal}"
 
 
 def name_keys(keys: Collection[bytes]) -> str:

@@ -1,11 +1,12 @@
 """Makes the keys under one of MANAGED_PREFIXES follow SEED_FILE. `receipts.py` says which pod's file wins.
 
 A node *applies* a file that wins: it makes all keys equal to the file, and writes a receipt. While its file is the
-applied one, it restores the keys that differ from the file, unless they were written *by hand*: after the receipt.
+applied one, it restores the keys that differ from the file, unless they were changed *by hand*: written after the
+receipt, or given another TTL.
 
 Invariants:
 
-- A write by hand lasts until another file is applied, because it is later than the receipt, or until it expires.
+- A change by hand lasts until another file is applied, or until it expires.
 - The file's value then takes the timestamp just after the expired write. So it undoes no later write or delete that
   this node has missed, as in a partition, and all nodes make the same entry.
 - Only keys that differ are written, so an idle cluster writes nothing.
@@ -17,12 +18,14 @@ Invariants:
 """
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from itertools import filterfalse
 
 from gossip.clock import UnixMicros
 from gossip.seeds.mounted import Content, Seed, file_fields
 from gossip.seeds.receipts import Digests, Receipt, decode_receipt
 from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.attributes import has_revision
 from gossip.store.entries.entry import MAX_ORIGIN, RESTORED_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
 from gossip.store.errors import ConditionFailed, StoreFull
 from gossip.store.store import Store
@@ -117,7 +120,7 @@ class ManagedPrefix:
         self._store.merge([(self._receipt_key, Entry(SEED_TIME, MAX_ORIGIN - now, value))])
 
     def _apply(self, replaced: Receipt | None) -> None:
-        changed = self._write_keys(until=self._store.issue_timestamp())
+        changed = self._write_keys(self.differing, until=self._store.issue_timestamp())
         self._write_receipt(self._new_receipt(replaced, self._store.issue_timestamp()))
         log.info("applied SEED_FILE", extra={"prefix": self.prefix.decode(), "changed": changed})
 
@@ -130,25 +133,32 @@ class ManagedPrefix:
         entry = self._store.get_stored(self._receipt_key)
         # A clock that was ahead repairs the entry's timestamp, but not the time in its value.
         applied_at = min(receipt.applied_at, entry.stamp if entry else 0)
-        if self._write_keys(max(applied_at, REVISED_SEED_TIME)):
-            self._write_receipt(receipt)
         for key in [*self.differing]:
             self._replace_expired(key)
+        if self._write_keys(filterfalse(self._is_renewed, self.differing), max(applied_at, REVISED_SEED_TIME)):
+            self._write_receipt(receipt)
+
+    def _is_renewed(self, key: bytes) -> bool:
+        """Returns whether a client has changed the TTL of the file's value. That leaves the timestamp as it was."""
+        seed, entry = self._seeds.get(key), self._store.get(key)
+        if not (seed and entry and (entry.value, entry.content_type) == (seed.value, seed.content_type)):
+            return False
+        return has_revision(entry.attributes) or 0 < seed.expires_at < entry.expires_at
 
     def _replace_expired(self, key: bytes) -> None:
-        """Gives the key the file's value if its write by hand has expired or was evicted, but not after a delete."""
+        """Gives the key the file's value if its change by hand has expired or was evicted, but not after a delete."""
         seed, entry = self._wanted(key), self._store.get_stored(key)
         if not (seed and entry) or self._store.get(key):
             return
         if 0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable:
             if self._store.merge([(key, Entry(entry.stamp + 1, RESTORED_ORIGIN, seed.value, seed.attributes))]).refused:
                 self.refused.add(key)
-            else:
+            elif not self._differs(key):
                 self.differing.discard(key)
 
-    def _write_keys(self, until: UnixMicros) -> int:
-        """Makes the differing keys equal the file, except those written after `until`. Returns how many it changed."""
-        outdated = [key for key in self.differing if self._is_outdated(key, until)]
+    def _write_keys(self, keys: Iterable[bytes], until: UnixMicros) -> int:
+        """Makes the keys equal the file, except those written after `until`. Returns how many it changed."""
+        outdated = [key for key in keys if self._is_outdated(key, until)]
         # Deletes come first, because they make room.
         outdated.sort(key=lambda key: self._wanted(key) is not None)
         changed = sum(self._write_key(key, until) for key in outdated)

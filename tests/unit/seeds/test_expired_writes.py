@@ -1,12 +1,15 @@
-"""A managed key has the file's value again when a write with a TTL expires, but not after a delete."""
+"""A managed key has the file's value again when a write or a renewal expires, but not after a delete."""
 
 import json
+import re
 
 import pytest
 
+from gossip.clock import MICROS
 from gossip.keyspace.attributes import make_attributes
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
+from tests.unit.keyspace.protocols import OK, PROTOCOLS, client_of
 from tests.unit.seeds.pods import A, B
 
 
@@ -88,3 +91,60 @@ def test_returned_value_that_0_15_has_exported_as_a_counter_is_imported_unchange
     api, record = Api(), {"key": "flags/a", "value": value}
     assert api.post("/import", json.dumps(record | {"counter": True}).encode()).status == 200
     assert json.loads(text_of(api.post("/export", b""))) == record | ({"counter": True} if is_counter else {})
+
+
+def seconds_left(cluster, key=b"flags/beta"):
+    """Returns the key's TTL in each pod; None for a value without one."""
+    expiries = [pod.store.get(key).expires_at for pod in cluster.pods]
+    return [(expiry - cluster.now) // MICROS if expiry else None for expiry in expiries]
+
+
+def change_file(cluster, file):
+    for pod in cluster.pods:
+        pod.mount(file)
+    cluster.step()
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+@pytest.mark.parametrize("file", [A, B], ids=["first file", "changed file"])
+def test_renewal_lasts_and_the_file_s_value_outlasts_it(cluster, three, protocol, file):
+    change_file(cluster, file)
+    with client_of(protocol, three[0].api) as client:
+        assert client.expire(b"flags/beta", 60) == OK
+    cluster.step()
+    assert seconds_left(cluster) == [57] * 3
+    assert re.search(r"changed by hand: 'flags/beta' \(.*, renewed since\)", three[1].report("notes")[0])
+    cluster.wait(60)
+    for pod in three:
+        pod.store.remove_expired()
+        cluster.step([pod])
+    assert (cluster.flags, seconds_left(cluster)) == (file, [None] * 3)
+
+
+def test_renewal_outlasts_the_expiry_in_the_file(cluster):
+    pod = cluster.start({"flags/beta": {"value": "on", "expiry": Api().wall.now + 30 * MICROS}})
+    assert pod.api.post("/renew?k=flags/beta&ttl=600").status == 204
+    for seconds, left in ((0, 599), (60, 538)):
+        cluster.wait(seconds)
+        cluster.step()
+        assert seconds_left(cluster) == [left]
+
+
+def test_changed_file_undoes_a_renewal(cluster, three):
+    three[0].api.post("/renew?k=flags/limit&ttl=60")
+    cluster.step()
+    change_file(cluster, B)
+    assert (cluster.flags, seconds_left(cluster, b"flags/limit")) == (B, [None] * 3)
+
+
+@pytest.mark.parametrize("file", [A, B], ids=["first file", "changed file"])
+def test_end_of_a_renewal_in_a_cut_off_pod_undoes_no_later_put(cluster, three, file):
+    change_file(cluster, file)
+    three[0].api.post("/renew?k=flags/beta&ttl=60")
+    cluster.step()
+    three[1].api.put("/map/flags/beta", b"kill")
+    cluster.wait(60)
+    cluster.step(three[:1])
+    assert three[0].flags == file
+    cluster.step()
+    assert cluster.flags["flags/beta"] == "kill"
