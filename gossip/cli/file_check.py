@@ -7,12 +7,13 @@ from collections.abc import Iterable, Sequence
 from gossip.cli import DONE, FAILED, NEGATIVE, WrongUsage, fail, warn, write_line
 from gossip.cli.export_file import Batch, DamagedFile
 from gossip.cli.progress import count_keys
-from gossip.cli.seed_file import SeedSource, check_keys, read_seed_file
+from gossip.cli.seed_file import SeedSource, read_seed_file
 from gossip.cli.transfer import input_name, open_input, refuse_seed_prefix
 from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.response import HttpError
+from gossip.seeds.guard import explain_refusal_by_any_map
 from gossip.seeds.reader import seeded_store
 from gossip.store.errors import StoreFull
 from gossip.store.layer import store_limits
@@ -53,8 +54,9 @@ def _check_export(batches: Iterable[Batch], store: Store) -> int:
 
 def _check_seeds(source: SeedSource, settings: Settings, name: str, prefixes: Sequence[str]) -> int:
     """Returns the number of keys. Raises DamagedFile or StoreFull."""
-    items = read_seed_file(source, settings, lambda text: warn(f"{name}: {text}"))
-    check_keys(items, prefixes, settings.seed_prefix, exists=lambda _: False)
+    items, form = read_seed_file(source, settings, lambda text: warn(f"{name}: {text}"))
+    if problem := explain_refusal_by_any_map([prefix.encode() for prefix in prefixes], form):
+        raise DamagedFile(problem)
     for prefix in prefixes:
         if not any(key.startswith(prefix.encode()) for key in items):
             warn(f"{name}: no key begins with {prefix!r}, so the file would delete all such keys")

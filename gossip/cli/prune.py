@@ -1,19 +1,30 @@
 """`import --prune`: deletes the keys under a prefix which the imported file lacks.
 
-Invariant: only keys that the file lacks are deleted, each by its name. So no key of the file is removed, even briefly.
-A key that has expired in the file counts as lacking.
+Invariants:
+
+- Only keys that the file lacks are deleted, each by its name. So no key of the file is removed, even briefly. A key
+  that has expired in the file counts as lacking.
+- A file that the guard refuses (`gossip.seeds.guard`) writes nothing.
 """
 
 import json
+import zlib
 from argparse import ArgumentTypeError
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
 
 from gossip.cli import warn
 from gossip.cli.client_commands import utf8
-from gossip.cli.export_file import Batch
+from gossip.cli.export_file import Batch, DamagedFile
 from gossip.client import Client
 from gossip.parsing.json_fields import FieldNames
+
+if TYPE_CHECKING:
+    from gossip.seeds.guard import Form
+
+MAX_HELD_BYTES = 32 * 2**20
+"""The most compressed bytes that `guarded` holds back. `import` usually shares the sidecar's memory limit."""
 
 _FIELDS = FieldNames("key", "expiry", "ttl")
 
@@ -27,6 +38,35 @@ def prune_prefix(argument: str) -> str:
     return utf8(argument)
 
 
+def guarded(
+    batches: Iterator[Batch], prefixes: Sequence[str], live: Collection[str], form: "Form | None"
+) -> Iterator[Batch]:
+    """Yields a file's batches, unless the guard refuses the file. Raises DamagedFile.
+
+    `live` are the map's keys that `--prune` may delete, and `form` is None for an export. Batches are held back until
+    one keeps a live key. They stay in memory, because a pipe can be read only once, and a sidecar has no writable disk.
+    """
+    # Imported here, so that the other commands start quickly.
+    from gossip.seeds.guard import explain_refusal
+
+    held: list[Batch] = []
+    held_bytes, keeps_key = 0, False
+    while live and not keeps_key and (batch := next(batches, None)):
+        if held_bytes > MAX_HELD_BYTES:
+            raise DamagedFile(
+                f"up to line {batch.first_line}, it keeps none of the keys that --prune would delete, and it is too "
+                "large to look further; if it is the right file, import it without --prune first"
+            )
+        keeps_key = any(key in live for key in _unexpired_keys(batch))
+        held.append(batch._replace(lines=zlib.compress(batch.lines, level=1)))
+        held_bytes += len(held[-1].lines)
+    deleted = {key.encode() for key in live}
+    if problem := explain_refusal([prefix.encode() for prefix in prefixes], deleted, keeps_key, form):
+        raise DamagedFile(problem)
+    yield from (batch._replace(lines=zlib.decompress(batch.lines)) for batch in held)
+    yield from batches
+
+
 class KeptKeys:
     """The keys of a file that begin with one of the prefixes."""
 
@@ -35,15 +75,9 @@ class KeptKeys:
         self._keys: set[str] = set()
 
     def add(self, batch: Batch) -> None:
-        """Notes the keys of a batch that the node has accepted, so its records are valid."""
+        """Notes the keys of a batch."""
         if self._prefixes:
-            # Imported here, so that the other commands start quickly.
-            from gossip.clock import wall_micros
-
-            now = wall_micros()
-            records = (_FIELDS.respell(json.loads(line)) for line in batch.lines.split(b"\n") if line.strip())
-            keys = (record["key"] for record in records if not _has_expired(record, now))
-            self._keys.update(key for key in keys if key.startswith(self._prefixes))
+            self._keys.update(key for key in _unexpired_keys(batch) if key.startswith(self._prefixes))
 
     def find_others(self, client: Client) -> list[str]:
         """Returns the map's other keys under the prefixes. Warns about a prefix that may be mistyped."""
@@ -55,6 +89,18 @@ class KeptKeys:
                 warn(f"the file has no key that begins with {prefix!r}, so --prune deletes all of them")
             others |= keys - self._keys
         return sorted(others)
+
+
+def _unexpired_keys(batch: Batch) -> Iterator[str]:
+    """Yields the keys of the records that have not expired. Skips damaged lines, which the node explains."""
+    from gossip.clock import wall_micros
+
+    now = wall_micros()
+    for line in batch.lines.split(b"\n"):
+        with suppress(RecursionError, TypeError, ValueError):
+            record = _FIELDS.respell(fields) if isinstance(fields := json.loads(line), dict) else {}
+            if isinstance(key := record.get("key"), str) and not _has_expired(record, now):
+                yield key
 
 
 def _has_expired(record: Mapping[str, Any], now: int) -> bool:

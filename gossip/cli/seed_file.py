@@ -4,7 +4,7 @@ import base64
 import json
 import re
 from argparse import ArgumentTypeError
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.cli.export_file import Batch, DamagedFile, in_batches
@@ -13,6 +13,7 @@ from gossip.parsing.units import to_bytes
 if TYPE_CHECKING:
     from gossip.config.settings import Settings
     from gossip.keyspace.attributes import Item
+    from gossip.seeds.guard import Form
 
 Seeds = Mapping[bytes, "Item"]
 
@@ -53,29 +54,22 @@ def settings_of(stats: Mapping[str, str], prefix: str) -> "Settings":
     )
 
 
-def read_seed_file(source: SeedSource, settings: "Settings", warn: Callable[[str], None]) -> Seeds:
-    """Returns the items by key. Raises OSError or DamagedFile.
+def read_seed_file(source: SeedSource, settings: "Settings", warn: Callable[[str], None]) -> tuple[Seeds, "Form"]:
+    """Returns the items by key, and the file's form for the guard. Raises OSError or DamagedFile.
 
     `warn` gets each problem that doesn't prevent the import.
     """
     from gossip.input.errors import InvalidInput
+    from gossip.seeds.guard import Form
     from gossip.seeds.reader import read_seeds
 
     try:
-        items, problems = read_seeds(source.content, settings)
+        file = read_seeds(source.content, settings)
     except InvalidInput as error:
         raise DamagedFile(f"{source.refusal}: {error}") from None
-    for problem in problems:
+    for problem in file.problems:
         warn(problem)
-    return items
-
-
-def check_keys(seeds: Seeds, pruned: Sequence[str], prefix: str, exists: Callable[[bytes], object]) -> None:
-    """Raises DamagedFile if pruning would delete keys by mistake. `exists` says whether the map has a key."""
-    from gossip.seeds.guard import explain_wrong_keys
-
-    if problem := explain_wrong_keys(seeds, [each.encode() for each in pruned], prefix, exists):
-        raise DamagedFile(f"it would delete all keys under a prefix, because {problem}")
+    return file.items, Form(file.items, settings.seed_prefix, file.is_folder)
 
 
 def to_batches(seeds: Seeds) -> Iterator[Batch]:

@@ -33,12 +33,12 @@ def explain_emptied(key: bytes, old: Entry | None) -> str:
 
     axios and requests send no body for `false`. An empty flag that was no boolean is likely to be meant.
     """
-    if not (key.startswith(FLAG_PREFIX) and old and is_boolean(old.value or b"")):
+    if not (key.startswith(FLAG_PREFIX) and old and _is_boolean(old.value or b"")):
         return ""
     return f"{_subject(key)} is now empty, not a boolean; some clients send no body for false, so write it as text"
 
 
-def is_boolean(value: bytes) -> bool:
+def _is_boolean(value: bytes) -> bool:
     """Returns whether a value is a boolean word."""
     try:
         return len(value) <= _MAX_LENGTH and boolean_of(to_utf8(value).decode()) is not None

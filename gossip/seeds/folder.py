@@ -3,11 +3,8 @@
 A kubelet writes each version of a ConfigMap into a new hidden folder, points the link `..data` to it, and then removes
 the old one. The names beside `..data` are links that follow one by one.
 
-Invariants:
-
-- One version: a mount is read through `..data`, and any folder is read again if it has changed meanwhile.
-- A folder that a wrong path or mount explains is an error, never a list of other keys, because managed keys would be
-  deleted.
+Invariant: a mount is read through `..data`, and any folder is read again if it has changed meanwhile. So all values
+are of one version.
 """
 
 import os
@@ -20,14 +17,11 @@ from gossip.input.text import to_utf8
 from gossip.input.validation import check_value_size, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
-from gossip.seeds.other_formats import explain_text
-from gossip.seeds.parser import explain_flags
 
 _CURRENT_VERSION = "..data"
 _ATTEMPTS = 5
 
 _IGNORED = re.compile(r"^\.|~$")
-_DOCUMENT = re.compile(r".+\.(json|ya?ml|env|properties|toml)", re.IGNORECASE)
 
 
 class Version(NamedTuple):
@@ -95,9 +89,8 @@ def _read_once(path: str, prefix: str, max_bytes: int, max_value_bytes: int) -> 
             check_value_size(entry.name, values[entry.name], max_value_bytes)
         else:
             others.append(f"{shown(entry.name)} is no file, and is ignored; move it out of the folder")
-    _check_has_keys(path, values)
     items = {to_key(prefix + name): Item(value, make_attributes()) for name, value in values.items()}
-    return items, [*others[:MAX_WARNINGS], *explain_flags(items, prefix, [False] * len(items))]
+    return items, others[:MAX_WARNINGS]
 
 
 def _without_line_break(content: bytes) -> bytes:
@@ -107,16 +100,3 @@ def _without_line_break(content: bytes) -> bytes:
         if not re.search(r"[\x00-\x08\x0a-\x1f]", line):
             return line.encode()
     return content
-
-
-def _check_has_keys(path: str, values: dict[str, bytes]) -> None:
-    """Raises InvalidInput if the folder seems to be the wrong one, or to hold a seed file."""
-    current = os.path.join(path, _CURRENT_VERSION)
-    # Kubernetes and Docker create an empty folder for a file that is missing. Only an empty ConfigMap means "no keys".
-    if not values and not (os.path.isdir(current) and not os.listdir(current)):
-        raise InvalidInput("it is a folder with no file that could be a key; check the path and the mount")
-    for name, value in values.items():
-        is_document = _DOCUMENT.fullmatch(name) and (value.lstrip().startswith(b"{") or explain_text(value))
-        if is_document and (len(values) == 1 or "flags" in name.lower()):
-            advice = "name that file in place of its folder; if it is the value of one key, drop its extension"
-            raise InvalidInput(f"it is the folder of {shown(name)}, which would be a single key; {advice}")

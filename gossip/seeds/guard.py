@@ -1,33 +1,31 @@
-"""The guard against a seed file whose keys are not the ones that were meant, such as `{"beta": true}` for `flags/`.
+"""The guard against a wrong seed file, for managed keys and for `import --prune`.
 
-Making a prefix equal to such a file would delete all its keys. But a file may lack a prefix on purpose, and the guard
-must refuse no right file. So a prefix that no key has counts as *lost* only in these cases:
+The rule: a file is refused if it would delete keys, and keep none of those that the map has under the prefixes. All
+prefixes count together. The only exception is a file that says `{}`.
 
-| the prefix | counts as lost if |
-| --- | --- |
-| `flags/` | the map has one of the file's names as a flag |
-| `flags/` | all names are *plain*, without `/` or `:`, and a value is a boolean, as in another tool's file of flags |
-| any | no key has any of the prefixes, and the map has a plain name with this prefix before it |
-
-A *name* is a key as the file has it, without SEED_PREFIX. With that setting, two more mistakes are refused if they
-would delete a key: names that have the prefix already, and a folder that holds the seed file.
+Invariant: only the file's effect decides. Its form merely suggests a cause for the message.
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
-from gossip.input.flag_types import is_boolean
-from gossip.input.json_input import parse_json
 from gossip.input.text import to_utf8
 from gossip.observability.ignored_input import shown
+from gossip.seeds.key_names import name_keys
 from gossip.store.keys.flags import FLAG_PREFIX
 
-_SEPARATOR = re.compile(rb"[/:]")
+_EMPTY_FOLDER = "the folder has no file that could be a key; check the path, and that the ConfigMap exists"
 
-Exists = Callable[[bytes], object]
-"""Says whether the map has a key."""
+_ON_PURPOSE = (
+    "to replace them on purpose, keep one of them in the file for one change, or delete them first; a file that says "
+    "{} deletes them all"
+)
+
+_DOCUMENT = re.compile(rb".+\.(json|ya?ml|env|properties|toml)", re.IGNORECASE)
+_ASSIGNED_NAME = re.compile(rb"""(?<![\w./-])([\w./-]+)["']?[ \t]*[=:]""")
+_SEPARATOR = re.compile(rb"[/:]")
 
 
 class _Valued(Protocol):
@@ -35,92 +33,100 @@ class _Valued(Protocol):
     def value(self) -> bytes | None: ...
 
 
-def explain_wrong_keys(
-    seeds: Mapping[bytes, _Valued], prefixes: Sequence[bytes], seed_prefix: str, exists: Exists
-) -> str:
-    """Returns why making the prefixes equal to the file would delete keys by mistake; empty if it wouldn't."""
-    return (
-        _explain_lost_prefix(seeds, tuple(prefixes), seed_prefix, exists)
-        or _explain_doubled_prefix(seeds, tuple(prefixes), seed_prefix, exists)
-        or _explain_file_in_folder(seeds, tuple(prefixes), seed_prefix, exists)
-    )
+class Form(NamedTuple):
+    """How a seed file is written."""
+
+    seeds: Mapping[bytes, _Valued]
+    seed_prefix: str
+    is_folder: bool
+
+    @property
+    def names(self) -> list[bytes]:
+        """The keys as the file has them, without SEED_PREFIX."""
+        return [key.removeprefix(self.seed_prefix.encode()) for key in self.seeds]
+
+    @property
+    def is_empty_object(self) -> bool:
+        """Whether the file says `{}`. Kubernetes and Docker mount an empty folder for a source that is missing."""
+        return not (self.seeds or self.is_folder)
 
 
-def explain_missing_flags(seeds: Mapping[bytes, _Valued], seed_prefix: str) -> str:
-    """Returns a warning for a file that seems meant for flags, but has none; empty for other files.
+def explain_refusal(prefixes: Sequence[bytes], deleted: Collection[bytes], keeps_key: bool, form: Form | None) -> str:
+    """Returns why a file is refused; empty if it may be applied. `form` is None for an export.
 
-    Nothing is deleted here, and many files have no flags on purpose. So at least half of the values must be booleans.
+    `deleted` are the map's keys that the file would delete. `keeps_key` says whether the file has a key that the map
+    has under one of the prefixes.
     """
-    if _SEPARATOR.search(seed_prefix.encode()):
+    if keeps_key or not deleted or (form and form.is_empty_object):
         return ""
-    problem = _explain_lost_prefix(seeds, (FLAG_PREFIX,), seed_prefix, lambda _: False)
-    if problem and 2 * sum(is_boolean(seed.value or b"") for seed in seeds.values()) >= len(seeds):
-        return f"the file has no flags, because {problem}"
+    effect = f"it would delete the keys under {_join(prefixes)}, and keep none ({name_keys(deleted)})"
+    return "; ".join(filter(None, (effect, form and _likely_cause(form, prefixes, deleted), _ON_PURPOSE)))
+
+
+def explain_refusal_by_any_map(prefixes: Sequence[bytes], form: Form) -> str:
+    """Returns why each map that has keys under the prefixes refuses the file; empty if that depends on the map."""
+    if not prefixes or form.is_empty_object or _has_key_under(prefixes, form):
+        return ""
+    effect = f"it has no key under {_join(prefixes)}, so a map that has such keys refuses it"
+    return "; ".join(filter(None, (effect, _likely_cause(form, prefixes, deleted=()))))
+
+
+def explain_form(form: Form) -> str:
+    """Returns the mistake of a file that is evident without a map; empty if there is none."""
+    if form.is_folder and not form.seeds:
+        return _EMPTY_FOLDER
+    if form.seed_prefix and any(name.startswith(form.seed_prefix.encode()) for name in form.names):
+        return f"its keys have {form.seed_prefix} already; remove that from the file, or leave the seed prefix out"
     return ""
 
 
-def _explain_lost_prefix(
-    seeds: Mapping[bytes, _Valued], prefixes: tuple[bytes, ...], seed_prefix: str, exists: Exists
-) -> str:
-    if not (suspect := next(_find_suspects(seeds, prefixes, seed_prefix.encode(), exists), None)):
+def _likely_cause(form: Form, prefixes: Sequence[bytes], deleted: Collection[bytes]) -> str:
+    return explain_form(form) or _explain_missing_prefix(form, prefixes, deleted) or _explain_whole_file(form, deleted)
+
+
+def _explain_missing_prefix(form: Form, prefixes: Sequence[bytes], deleted: Collection[bytes]) -> str:
+    names = form.names
+    meant = [(prefix, name) for prefix in prefixes for name in names if prefix + name in deleted]
+    if not _has_key_under(prefixes, form):
+        likeliest = FLAG_PREFIX if FLAG_PREFIX in prefixes else prefixes[0]
+        meant += [(likeliest, name) for name in names if not _SEPARATOR.search(name)]
+    if not meant:
         return ""
-    prefix, name = (text.decode(errors="replace") for text in suspect)
-    if seed_prefix:
-        return f"its keys lack {prefix}; give {shown(prefix)} as the seed prefix, in place of {shown(seed_prefix)}"
-    return (
-        f"its keys lack {prefix}; write {shown(prefix + name)} in place of {shown(name)}, or set SEED_PREFIX={prefix} "
-        f"(for import, --seed-prefix {prefix})"
-    )
+    prefix, name = (text.decode(errors="replace") for text in meant[0])
+    if form.seed_prefix:
+        advice = f"give {shown(prefix)} as the seed prefix, in place of {shown(form.seed_prefix)}"
+    else:
+        advice = (
+            f"write {shown(prefix + name)} in place of {shown(name)}, or set SEED_PREFIX={prefix} (for import, "
+            f"--seed-prefix {prefix})"
+        )
+    return f"its keys lack {prefix}; {advice}"
 
 
-def _find_suspects(
-    seeds: Mapping[bytes, _Valued], prefixes: tuple[bytes, ...], seed_prefix: bytes, exists: Exists
-) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (lost prefix, name), by the table above."""
-    unused = [prefix for prefix in prefixes if not any(key.startswith(prefix) for key in seeds)]
-    if not unused:
-        return
-    names = [key.removeprefix(seed_prefix) for key in seeds if not key.startswith(prefixes)]
-    plain = [name for name in names if not _SEPARATOR.search(name)]
-    if FLAG_PREFIX in unused:
-        yield from ((FLAG_PREFIX, name) for name in names if exists(FLAG_PREFIX + name))
-        if len(plain) == len(seeds):
-            yield from ((FLAG_PREFIX, name) for name in plain if is_boolean(seeds[seed_prefix + name].value or b""))
-    if len(names) == len(seeds):
-        yield from ((prefix, name) for prefix in unused for name in plain if exists(prefix + name))
-
-
-def _explain_doubled_prefix(
-    seeds: Mapping[bytes, _Valued], prefixes: tuple[bytes, ...], seed_prefix: str, exists: Exists
-) -> str:
-    if not seed_prefix:
+def _explain_whole_file(form: Form, deleted: Collection[bytes]) -> str:
+    if not form.is_folder:
         return ""
-    names = (key.removeprefix(seed_prefix.encode()) for key in seeds)
-    doubled = (name for name in names if name.startswith(seed_prefix.encode()))
-    if not any(_would_delete(name, seeds, prefixes, exists) for name in doubled):
-        return ""
-    return f"its keys have {seed_prefix} already; remove that from the file, or leave the seed prefix out"
-
-
-def _explain_file_in_folder(
-    seeds: Mapping[bytes, _Valued], prefixes: tuple[bytes, ...], seed_prefix: str, exists: Exists
-) -> str:
-    for key, seed in seeds.items():
-        if seed_prefix and key.endswith(b".json"):
-            meant = (start + name for name in _member_names(seed.value or b"") for start in ("", seed_prefix))
-            if any(_would_delete(each.encode(errors="replace"), seeds, prefixes, exists) for each in meant):
-                file = key.decode().removeprefix(seed_prefix)
-                return f"{shown(file)} looks like the seed file itself; name that file in place of its folder"
+    starts = b"", form.seed_prefix.encode()
+    for name, seed in zip(form.names, form.seeds.values(), strict=True):
+        assigned = (start + each for each in _assigned_names(seed.value or b"") for start in starts)
+        if _DOCUMENT.fullmatch(name) or any(key in deleted for key in assigned):
+            return (
+                f"{shown(name.decode())} seems to be a whole file of keys; name that file in place of its folder if it "
+                "is JSON, or create the ConfigMap with --from-env-file in place of --from-file"
+            )
     return ""
 
 
-def _would_delete(key: bytes, seeds: Mapping[bytes, _Valued], prefixes: tuple[bytes, ...], exists: Exists) -> bool:
-    return key.startswith(prefixes) and key not in seeds and bool(exists(key))
-
-
-def _member_names(value: bytes) -> list[str]:
-    """Returns the names in a JSON object; none for another value."""
-    with suppress(ValueError):
-        if isinstance(content := parse_json(to_utf8(value)), dict):
-            return [*content]
+def _assigned_names(text: bytes) -> list[bytes]:
+    """Returns the names in a text such as `a=1` or `{"a": 1}`."""
+    with suppress(UnicodeDecodeError):
+        return _ASSIGNED_NAME.findall(to_utf8(text))
     return []
+
+
+def _has_key_under(prefixes: Sequence[bytes], form: Form) -> bool:
+    return any(key.startswith(tuple(prefixes)) for key in form.seeds)
+
+
+def _join(prefixes: Sequence[bytes]) -> str:
+    return " and ".join(prefix.decode(errors="replace") for prefix in prefixes)

@@ -5,7 +5,7 @@ from gossip.seeds.drift import SeedDrift
 from gossip.seeds.follower import SeedFollower
 from gossip.seeds.key_names import KeyNames
 from gossip.seeds.managed import ManagedKeys
-from gossip.seeds.mounted import MountedFile
+from gossip.seeds.mounted import Content, MountedFile
 from gossip.seeds.reader import load_seed_file, to_entries
 from gossip.store.store import Store
 from gossip.sync.layer import SyncLayer
@@ -18,12 +18,13 @@ class SeedLayer:
         """Call this while the store is empty. Raises SettingError if SEED_FILE cannot be used."""
         settings = context.settings
         self._context, self._store, self._sync = context, store, sync
-        items, problems = load_seed_file(settings)
-        context.ignored_input.note("SEED_FILE", problems)
-        self._seeds = to_entries(items, settings)
+        file = load_seed_file(settings)
+        context.ignored_input.note("SEED_FILE", file.problems)
+        self._seeds = to_entries(file.items, settings)
         """The entries of SEED_FILE at the node's start, by key."""
-        del items  # a large file must not stay in memory twice
-        self._file = MountedFile(store, settings, self._seeds)
+        at_start = Content(self._seeds, store.clock.wall(), is_folder=file.is_folder)
+        del file  # a large file must not stay in memory twice
+        self._file = MountedFile(store, settings, at_start)
         self._names = KeyNames(store, self._pod_of)
         self._drift = SeedDrift(store, settings, self._file, self._names)
         self.managed = ManagedKeys(context, store, self._file)
@@ -32,8 +33,8 @@ class SeedLayer:
 
     def _apply(self) -> None:
         """Adds the seeds whose keys have no entry, and follows the file, so that the application starts with both."""
-        store, applied = self._store, self.managed.applied_prefixes()
-        wanted = ((key, entry) for key, entry in self._seeds.items() if not key.startswith(applied))
+        store, closed = self._store, self.managed.prefixes_without_seeds()
+        wanted = ((key, entry) for key, entry in self._seeds.items() if not key.startswith(closed))
         store.merge([(key, entry) for key, entry in wanted if store.get_stored(key) is None])
         self.managed.follow()
 
@@ -50,6 +51,11 @@ class SeedLayer:
     def alive(self) -> bool:
         """Whether the thread runs, or is not needed."""
         return self.follower.alive or not self.managed.is_on
+
+    @property
+    def is_unapplied(self) -> bool:
+        """Whether the file is unusable, or the managed keys don't follow it. A change by hand doesn't count."""
+        return bool(self._file.error or self.managed.warning)
 
     def tick(self) -> None:
         """Does one second's upkeep."""

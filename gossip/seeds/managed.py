@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from gossip.clock import MonotonicSeconds, format_time
 from gossip.context import Context
-from gossip.seeds.guard import explain_wrong_keys
+from gossip.seeds.guard import Form, explain_refusal
 from gossip.seeds.key_names import KeyNames, name_keys
 from gossip.seeds.mounted import Content, MountedFile
 from gossip.seeds.prefix import ManagedPrefix
@@ -52,6 +52,8 @@ class ManagedKeys:
         """The digest of this node's file while another one is applied, and since when that is so."""
         self._unverified: set[bytes] | None = None
         """The keys that were changed by hand while no pod followed the file; None until `verify`."""
+        self._is_refused = False
+        """Whether the guard has refused the file at the latest `follow`."""
         self.warning = ""
         """A sentence that says why keys don't follow a file that can be read; or empty."""
         self.unverified_warning = ""
@@ -61,11 +63,6 @@ class ManagedKeys:
     def is_on(self) -> bool:
         """Whether the node manages a prefix."""
         return bool(self._prefixes)
-
-    @property
-    def is_unapplied(self) -> bool:
-        """Whether the keys don't follow the file, for another reason than a write by hand or a short wait."""
-        return self.is_on and bool(self._file.error or self.warning)
 
     @property
     def peer_stats(self) -> dict[str, str]:
@@ -88,14 +85,24 @@ class ManagedKeys:
         options += [f"--prune={each.prefix.decode()}" for each in self._prefixes]
         return shlex.join(["gossipcar", "import", os.path.abspath(settings.seed_file), *options])
 
-    def applied_prefixes(self) -> tuple[bytes, ...]:
-        """Returns the prefixes to which a file was applied. The seeds of another file don't belong there."""
-        return tuple(each.prefix for each in self._prefixes if each.receipt)
+    def prefixes_without_seeds(self) -> tuple[bytes, ...]:
+        """Returns the prefixes under which a starting node must add no seed: those to which a file was applied.
+
+        If the node's file is refused, these are all, because the file would then keep the keys that it has added.
+        """
+        if not self.is_on:
+            return ()
+        with self._lock:
+            is_refused = bool(self._explain_guard(self._compare(), gone=self._rivals()))
+            return tuple(each.prefix for each in self._prefixes if is_refused or each.receipt)
 
     def rivals(self) -> set[Digests]:
         """Returns, for each prefix that waits, the files that must be gone for this node's file to win."""
         with self._lock:
-            return {rivals for each in self._prefixes if (rivals := each.rivals())}
+            return self._rivals()
+
+    def _rivals(self) -> set[Digests]:
+        return {rivals for each in self._prefixes if (rivals := each.rivals())}
 
     def compare(self) -> None:
         """Notes the changes of the file and the map, and writes nothing."""
@@ -108,12 +115,15 @@ class ManagedKeys:
             return
         with self._lock:
             content = self._compare()
-            warning = "" if self._file.error else self._explain_mistake(content)
+            # `gone` is empty between two searches, and a refusal must not come and go with them.
+            judged = self._rivals() if self._is_refused else gone
+            warning = "" if self._file.error else self._explain_guard(content, judged)
+            self._is_refused = bool(warning)
             if not (self._file.error or warning):
                 with suppress(StoreDraining):
                     for each in self._prefixes:
                         each.follow(gone)
-                warning = self._explain_refusals() or self._check_wait(content)
+                warning = self._explain_full_map() or self._check_wait(content)
                 self._note_problems(content)
             if warning and warning != self.warning:
                 log.warning("managed keys don't follow SEED_FILE", extra={"problem": warning})
@@ -164,14 +174,18 @@ class ManagedKeys:
             self._ignored_input.forget("SEED_FILE")
             self._ignored_input.note("SEED_FILE", content.problems)
 
-    def _explain_mistake(self, content: Content) -> str:
-        if all(each.receipt and each.receipt.digest == content.digest for each in self._prefixes):
-            return ""
-        prefixes = [each.prefix for each in self._prefixes]
-        problem = explain_wrong_keys(content.seeds, prefixes, self._settings.seed_prefix, self._store.get)
+    def _explain_guard(self, content: Content, gone: Collection[Digests]) -> str:
+        """Returns why the guard refuses what `follow` would do now; empty if it doesn't.
+
+        A file that waits for its rivals deletes nothing. So a mount that lags behind a replacement gives no warning.
+        """
+        deleted = {key for each in self._prefixes for key in each.keys_to_delete(gone)}
+        keeps_key = bool(deleted) and any(each.keeps_key() for each in self._prefixes)
+        form = Form(content.seeds, self._settings.seed_prefix, content.is_folder)
+        problem = explain_refusal([each.prefix for each in self._prefixes], deleted, keeps_key, form)
         return problem and f"SEED_FILE is not applied, because {problem}"
 
-    def _explain_refusals(self) -> str:
+    def _explain_full_map(self) -> str:
         if not (refused := [key for each in self._prefixes for key in each.refused]):
             return ""
         return (

@@ -46,6 +46,7 @@ class Content:
     """A sentence for each doubtful value."""
     is_change: bool = False
     """Whether the node has had other keys or values in its file before."""
+    is_folder: bool = False
 
     @cached_property
     def digest(self) -> str:
@@ -62,17 +63,17 @@ _MISSING = Version(0, 0)
 class MountedFile:
     """The latest usable content of SEED_FILE, and why the file has no newer one. Safe to use from any thread."""
 
-    def __init__(self, store: Store, settings: Settings, seeds: Mapping[bytes, Seed]) -> None:
-        """`seeds` are those that the node has started with."""
+    def __init__(self, store: Store, settings: Settings, at_start: Content) -> None:
+        """`at_start` is the content that the node has started with."""
         self._store = store
         self._settings = settings
-        self._start_keys = seeds.keys()
+        self._start_keys = at_start.seeds.keys()
         store.tombstones.set_seeded_keys(self._start_keys)
         self._version: Version | None = None
         self._looked_at: UnixMicros = 0
         self._lock = threading.Lock()
         self.read_at: UnixMicros = store.clock.wall()
-        self.content = Content(seeds, self.read_at)
+        self.content = at_start
         self.error = ""
         """A sentence that says why the changed file can't be used; or empty."""
         self.is_too_large = False
@@ -83,7 +84,7 @@ class MountedFile:
         with self._lock:
             previous_look, self._looked_at = self._looked_at, self._store.clock.wall()
             found = _look_at(self._settings.seed_file)
-            if found is None or found == self._version or (found is _MISSING and not self._settings.managed_prefixes):
+            if found is None or found == self._version:
                 return
             is_change, self._version, self.read_at = self._version is not None, found, self._store.clock.wall()
             # A file that is moved into place keeps its old time, although it has come since the previous look.
@@ -95,24 +96,24 @@ class MountedFile:
             elif is_change:
                 self.error = _TOO_LARGE if self._settings.managed_prefixes else ""
             else:
-                self.content = Content(self.content.seeds, written_at)
+                self.content = replace(self.content, written_at=written_at)
             if self.error:
                 log.warning("changed files cannot be used", extra={"problem": self.error})
 
     def _load(self, written_at: UnixMicros, is_change: bool) -> str:
         """Replaces the content. Returns why it can't; empty if it has."""
         try:
-            seeds, problems = load_seed_file(self._settings)
-            to_entries(seeds, self._settings)
+            file = load_seed_file(self._settings)
+            to_entries(file.items, self._settings)
         except SettingError as error:
             effect = "no node can start with it, and a repair may take two minutes to reach this pod"
             return f"the changed {error}; {effect}"
         # New pods start with this file, and this node may add its own seeds again (`Bootstrap.restart`).
-        self._store.tombstones.set_seeded_keys({*self._start_keys, *seeds})
-        content = Content(seeds, written_at, problems, is_change)
+        self._store.tombstones.set_seeded_keys({*self._start_keys, *file.items})
+        content = Content(file.items, written_at, file.problems, is_change, file.is_folder)
         # A kubelet writes all files of a ConfigMap again if one of them changes. That must not make this one newer.
         is_same = is_change and content.digest == self.content.digest
-        self.content = replace(self.content, problems=problems) if is_same else content
+        self.content = replace(self.content, problems=file.problems, is_folder=file.is_folder) if is_same else content
         return ""
 
 

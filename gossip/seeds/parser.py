@@ -22,7 +22,6 @@ from gossip.input.json_input import (
 from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
-from gossip.seeds.guard import explain_missing_flags
 from gossip.seeds.other_formats import explain_object, explain_text
 
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
@@ -83,16 +82,16 @@ def parse_seeds(text: bytes, prefix: str, max_keys: int, max_value_bytes: int) -
         items = {to_key(prefix + key.decode()): item for key, item in items.items()}
     for key in values.repeated[:MAX_WARNINGS]:
         problems.append(f"the key {shown(key)} is repeated, and only its last value counts; remove the others")
-    return items, [*problems, *explain_flags(items, prefix, are_strings)]
+    return items, [*problems, *_explain_flags(items, are_strings)]
 
 
-def explain_flags(items: Mapping[bytes, Item], prefix: str, are_strings: Iterable[bool]) -> list[str]:
+def _explain_flags(items: Mapping[bytes, Item], are_strings: Iterable[bool]) -> list[str]:
     """Returns a sentence for each flag that seems mistaken. `are_strings` says which values were in quotes."""
     mistyped = (
         explain_quoted_number(key, item.value) if is_string else ""
         for (key, item), is_string in zip(items.items(), are_strings, strict=True)
     )
-    return [*filter(None, [explain_missing_flags(items, prefix)]), *islice(filter(None, mistyped), MAX_WARNINGS)]
+    return [*islice(filter(None, mistyped), MAX_WARNINGS)]
 
 
 def _says_string(value: object) -> bool:

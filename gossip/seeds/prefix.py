@@ -100,8 +100,24 @@ class ManagedPrefix:
             self._restore(receipt)
         elif not receipt and not self.differing:
             self._write_first_receipt()
-        elif not receipt or receipt.is_outdated_by(content) or self.rivals() in gone:
+        elif self._wins(receipt, gone):
             self._apply(replaced=receipt)
+
+    def _wins(self, receipt: Receipt | None, gone: Collection[Digests]) -> bool:
+        return not receipt or receipt.is_outdated_by(self._content) or self.rivals() in gone
+
+    def keys_to_delete(self, gone: Collection[Digests]) -> list[bytes]:
+        """Returns the keys that `follow` would delete now."""
+        receipt = self.receipt
+        unwanted = [key for key in self.differing if not self._wanted(key) and self._store.get(key)]
+        if receipt and receipt.digest == self._content.digest:
+            until = self._applied_at(receipt)
+            return [key for key in unwanted if self._is_outdated(key, until) and not self._is_renewed(key)]
+        return unwanted if self._wins(receipt, gone) else []
+
+    def keeps_key(self) -> bool:
+        """Returns whether the file of the latest `compare` has a key that the map has."""
+        return any(self._wanted(key) and self._store.get(key) for key in self._seeds)
 
     def _wanted(self, key: bytes) -> Seed | None:
         seed = self._seeds.get(key)
@@ -129,13 +145,16 @@ class ManagedPrefix:
             return replaced.replaced_by(self._content, now, self._pod)
         return Receipt(self._content.digest, self._content.written_at, now, self._pod)
 
-    def _restore(self, receipt: Receipt) -> None:
+    def _applied_at(self, receipt: Receipt) -> UnixMicros:
+        """Returns the time after which a write is by hand."""
         entry = self._store.get_stored(self._receipt_key)
         # A clock that was ahead repairs the entry's timestamp, but not the time in its value.
-        applied_at = min(receipt.applied_at, entry.stamp if entry else 0)
+        return max(min(receipt.applied_at, entry.stamp if entry else 0), REVISED_SEED_TIME)
+
+    def _restore(self, receipt: Receipt) -> None:
         for key in [*self.differing]:
             self._replace_expired(key)
-        if self._write_keys(filterfalse(self._is_renewed, self.differing), max(applied_at, REVISED_SEED_TIME)):
+        if self._write_keys(filterfalse(self._is_renewed, self.differing), self._applied_at(receipt)):
             self._write_receipt(receipt)
 
     def _is_renewed(self, key: bytes) -> bool:

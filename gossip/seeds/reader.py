@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterable, Mapping
 from functools import partial
+from typing import NamedTuple
 
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
@@ -10,6 +11,7 @@ from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
 from gossip.seeds.folder import read_folder
+from gossip.seeds.guard import Form, explain_form
 from gossip.seeds.parser import example_for, parse_seeds
 from gossip.store.entries.entry import Entry
 from gossip.store.errors import StoreFull
@@ -24,33 +26,62 @@ The ratio allows for JSON escapes. A larger file could exhaust the memory before
 
 _CHUNK_BYTES = 2**20
 
+_NONE_MANAGED = (
+    "none of its keys is under MANAGED_PREFIXES, so they are only initial values; if they lack the prefix, set "
+    "SEED_PREFIX"
+)
 
-def read_seeds(source: str | Iterable[bytes], settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
-    """Returns a seed file's items by key, and a sentence for each problem. Raises InvalidInput or OSError.
 
-    `source` is the path of the file or of a seed folder, or the file's content in pieces.
-    """
+class SeedFile(NamedTuple):
+    """A seed file or folder that has been read."""
+
+    items: dict[bytes, Item]
+    problems: list[str]
+    """A sentence for each mistake that doesn't prevent its use."""
+    is_folder: bool
+
+
+def read_seeds(source: str | Iterable[bytes], settings: Settings) -> SeedFile:
+    """Reads the path of a seed file or folder, or a file's content in pieces. Raises InvalidInput or OSError."""
     limit = _SEED_FILE_RATIO * settings.max_store_bytes + _SEED_FILE_BYTES
+    if isinstance(source, str) and os.path.isdir(source):
+        file = _read_folder(source, settings, limit)
+    else:
+        file = _read_file(source, settings, limit)
+    if mistake := explain_form(Form(file.items, settings.seed_prefix, file.is_folder)):
+        file.problems.append(mistake)
+    return file
+
+
+def _read_folder(path: str, settings: Settings, limit: int) -> SeedFile:
+    if not settings.seed_prefix:
+        for_folder = "if each file is a key, set SEED_PREFIX (for import, --seed-prefix)"
+        raise InvalidInput(f"it is a folder; name one file in it, with {example_for('')}; {for_folder}")
+    items, problems = read_folder(path, settings.seed_prefix, limit, settings.max_value_bytes)
+    return SeedFile(items, problems, is_folder=True)
+
+
+def _read_file(source: str | Iterable[bytes], settings: Settings, limit: int) -> SeedFile:
     if not isinstance(source, str):
-        return parse_seeds(_join(source, limit), settings.seed_prefix, limit, settings.max_value_bytes)
-    if os.path.isdir(source):
-        if not settings.seed_prefix:
-            for_folder = "if each file is a key, set SEED_PREFIX (for import, --seed-prefix)"
-            raise InvalidInput(f"it is a folder; name one file in it, with {example_for('')}; {for_folder}")
-        return read_folder(source, settings.seed_prefix, limit, settings.max_value_bytes)
+        items, problems = parse_seeds(_join(source, limit), settings.seed_prefix, limit, settings.max_value_bytes)
+        return SeedFile(items, problems, is_folder=False)
     with open(source, "rb") as file:
         if (size := os.fstat(file.fileno()).st_size) > limit:
             raise InputTooLarge(f"it has {size} bytes (limit {limit}, which follows MAX_STORE_BYTES)")
-        return read_seeds(iter(partial(file.read, _CHUNK_BYTES), b""), settings)
+        return _read_file(iter(partial(file.read, _CHUNK_BYTES), b""), settings, limit)
 
 
-def load_seed_file(settings: Settings) -> tuple[dict[bytes, Item], list[str]]:
-    """Returns the result of `read_seeds` for SEED_FILE; nothing if it is not set. Raises SettingError."""
+def load_seed_file(settings: Settings) -> SeedFile:
+    """Reads SEED_FILE. Without that setting, the result has no items. Raises SettingError."""
     try:
-        return read_seeds(settings.seed_file, settings) if settings.seed_file else ({}, [])
+        file = read_seeds(settings.seed_file, settings) if settings.seed_file else SeedFile({}, [], is_folder=False)
     except (InvalidInput, OSError) as error:
         reason = getattr(error, "strerror", None) or error
         raise SettingError(f"SEED_FILE={settings.seed_file} cannot be used: {reason}") from None
+    managed = tuple(prefix.encode() for prefix in settings.managed_prefixes)
+    if managed and file.items and not any(key.startswith(managed) for key in file.items):
+        file.problems.append(_NONE_MANAGED)
+    return file
 
 
 def to_entries(items: Mapping[bytes, Item], settings: Settings) -> dict[bytes, Entry]:

@@ -141,8 +141,7 @@ def _check_beside(settings: Settings) -> Iterator[Finding]:
     yield check_own_address(settings)
     ignored_input = IgnoredInput()
     try:
-        _, problems = load_seed_file(settings)
-        ignored_input.note("SEED_FILE", problems)
+        ignored_input.note("SEED_FILE", load_seed_file(settings).problems)
     except SettingError as error:
         yield wrong("settings", str(error))  # a node that has started with an earlier file still runs
     try:

@@ -112,14 +112,21 @@ def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
 
 @pytest.mark.parametrize("text", ['{"beta": true, "new_search": false}', '{"beta": "Off", "limit": 3}'])
 def test_file_whose_keys_lack_the_prefix_deletes_nothing_and_fails_the_check(text, client, import_file):
-    cause = "because its keys lack flags/; write 'flags/beta' in place of 'beta'"
+    cause = "its keys lack flags/; write 'flags/beta' in place of 'beta'"
     cause += ", or set SEED_PREFIX=flags/ (for import, --seed-prefix flags/)"
     status, _, error = import_file(text, "--prune=config/", "--prune=flags/")
     assert (status, [*client.keys()]) == (4, BEFORE)
-    assert error.endswith(f"FILE: it would delete all keys under a prefix, {cause} (nothing was imported)\n")
-    assert run(["import", "--check", "FILE", "--prune=flags/"], {})[0] == check(MANAGED_PREFIXES="flags/")[0] == 4
-    assert check()[::2] == (0, f"gossipcar: warning: FILE: the file has no flags, {cause}\n")
-    assert doctor("--seed-file=FILE").about("input") == [f"warning input: SEED_FILE: the file has no flags, {cause}"]
+    assert error == (
+        "gossipcar: FILE: it would delete the keys under config/ and flags/, and keep none ('config/a', 'flags/a', "
+        f"'flags/old ü&k=session'); {cause}; to replace them on purpose, keep one of them in the file for one change, "
+        "or delete them first; a file that says {} deletes them all (nothing was imported)\n"
+    )
+    for status, _, error in (
+        run(["import", "--check", "FILE", "--prune=flags/"], {}),
+        check(MANAGED_PREFIXES="flags/"),
+    ):
+        assert (status, cause in error) == (4, True)
+    assert check() == (0, b"a valid seed file with 2 keys\n", "")
 
 
 def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, import_file):
@@ -127,18 +134,63 @@ def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, im
     assert (status, "write 'flags/a' in place of 'a'" in error, [*client.keys()]) == (4, True, BEFORE)
 
 
+def test_last_key_of_a_second_prefix_can_be_removed(client, import_file):
+    options = "--prune=flags/", "--prune=config/"
+    assert import_file('{"flags/a": false}', *options)[:2] == (0, b"imported 1 key; pruned 2 keys\n")
+    assert [*client.keys()] == ["flags/a", "session"]
+    warning = "gossipcar: warning: FILE: no key begins with 'config/', so the file would delete all such keys\n"
+    assert run(["import", "--check", "FILE", *options], {})[::2] == (0, warning)
+
+
+def export_of(keys):
+    records = [{"key": key, "value": "2"} for key in keys]
+    lines = [{"format": "gossipcar-export", "version": 1}, *records, {"end": True, "keys": len(records)}]
+    return "".join(f"{json.dumps(line)}\n" for line in lines)
+
+
 @pytest.mark.parametrize(
-    ("text", "prefixes", "pruned"),
+    "text",
     [
-        ('{"flags/beta": false}', ["flags/", "canary/"], b"3 keys"),
-        ('{"feature:checkout": true}', ["legacy:"], b"0 keys"),
+        '{"message": "Not Found"}',
+        '{"config/new": 1, "session": "bob"}',
+        export_of([]),
+        export_of(["session", *(f"config/{number}" for number in range(1100))]),
     ],
+    ids=["unrelated", "other keys", "empty export", "export"],
 )
-def test_last_override_can_be_removed_and_keys_may_have_colons(text, prefixes, pruned, client, import_file):
-    client.put_many({"flags/beta": "on", "canary/flags/beta": "on"})
-    options = [f"--prune={prefix}" for prefix in prefixes]
-    assert import_file(text, *options)[:2] == (0, b"imported 1 key; pruned %b\n" % pruned)
-    assert run(["import", "--check", "FILE", *options], {})[0] == 0
+def test_file_that_keeps_no_key_changes_nothing(text, node, client):
+    status, output, error = run_command(node.url, "import", "--prune=config/", stdin=text.encode())
+    assert (status, output, "under config/, and keep none ('config/a'); " in error) == (4, b"", True)
+    assert {key: entry.value for key, entry in client.entries()} == dict.fromkeys(BEFORE, b"1")
+
+
+def test_export_whose_last_batch_keeps_a_key_is_imported_whole(node):
+    text = export_of([*(f"b/{number}" for number in range(1100)), "flags/a"])
+    result = run_command(node.url, "import", "--prune=flags/", stdin=text.encode())
+    assert result == (0, b"imported 1,101 keys; pruned 1 key\n", "")
+
+
+def test_export_that_is_too_large_to_hold_back_changes_nothing_and_its_advice_works(client, import_file, monkeypatch):
+    monkeypatch.setattr("gossip.cli.prune.MAX_HELD_BYTES", 100)
+    text = export_of([*(f"flags/{number}" for number in range(1100)), "flags/a"])
+    status, _, error = import_file(text, "--prune=flags/")
+    assert (status, "import it without --prune first" in error, [*client.keys()]) == (4, True, BEFORE)
+    assert import_file(text)[0] == 0
+    assert import_file(text, "--prune=flags/")[1] == b"imported 1,101 keys; pruned 1 key\n"
+
+
+def test_empty_folder_deletes_nothing_and_fails_the_check(node, client, tmp_path):
+    mount_config_map(tmp_path / "FOLDER", {})
+    options = "FOLDER", "--seed-prefix=flags/", "--prune=flags/"
+    for status, _, error in (run_command(node.url, "import", *options), run(["import", "--check", *options], {})):
+        assert (status, "check the path, and that the ConfigMap exists" in error, [*client.keys()]) == (4, True, BEFORE)
+
+
+def test_check_and_doctor_warn_of_a_doubled_prefix(tmp_path):
+    (tmp_path / "FILE").write_text('{"flags/a": true}')
+    warning = "FILE: its keys have flags/ already; remove that from the file, or leave the seed prefix out"
+    assert check(SEED_PREFIX="flags/")[::2] == (0, f"gossipcar: warning: {warning}\n")
+    assert doctor("--seed-file=FILE", "--seed-prefix=flags/").about("input") == [f"warning input: SEED_{warning}"]
 
 
 def test_seed_prefix_goes_before_the_keys_of_a_file_or_a_folder(node, client, tmp_path):
@@ -200,9 +252,8 @@ def test_other_format_deletes_nothing_and_its_advice_converts_it(text, cause, b,
     assert {key: entry.value for key, entry in client.entries("flags/")} == {"flags/a": b"false", "flags/b": b}
 
 
-@pytest.mark.parametrize("text", ["{}", '{"config/a": true}', '{"session": "ann"}'])
-def test_last_flag_can_be_removed(text, client, import_file):
-    assert import_file(text, "--prune=flags/")[0] == 0
+def test_last_flag_can_be_removed(client, import_file):
+    assert import_file("{}", "--prune=flags/")[0] == 0
     assert [*client.keys()] == ["config/a", "session"]
     warning = "gossipcar: warning: FILE: no key begins with 'flags/', so the file would delete all such keys\n"
     assert run(["import", "--check", "FILE", "--prune=flags/"], {})[::2] == (0, warning)
@@ -216,6 +267,7 @@ def test_last_flag_can_be_removed(text, client, import_file):
     ],
 )
 def test_flag_that_has_expired_in_the_file_goes_only_by_pruning(text, client, import_file):
+    assert import_file(text, "--prune=flags/")[0] == 4  # an expired key is not kept
     assert (import_file(text)[1], client.get("flags/a")) == (b"imported 1 key; 1 had expired\n", b"1")
     assert import_file(text, "--prune=flags/")[1] == b"imported 1 key; 1 had expired; pruned 2 keys\n"
     assert [*client.keys("flags/")] == ["flags/b"]

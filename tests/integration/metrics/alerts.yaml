@@ -669,6 +669,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, instance: a}
             exp_annotations:
-              summary: The managed keys don't follow the seed file of a
+              summary: The map doesn't follow the seed file of a
               description: Flags may differ from git. If the file is broken or missing, no new pod can start.
               runbook_url: docs/runbook.md#gossipcarseedfileunapplied

@@ -9,7 +9,7 @@ from gossip.clock import MICROS
 from gossip.config.settings import load_settings
 from gossip.seeds.drift import SeedDrift
 from gossip.seeds.key_names import KeyNames
-from gossip.seeds.mounted import MountedFile
+from gossip.seeds.mounted import Content, MountedFile
 from tests.support.fakes import exchange_between, make_store
 from tests.unit.frontends.http.api import Api
 
@@ -21,7 +21,7 @@ class Mount:
         self.api, self._path = Api(node_id=0xA1), path
         self.api.store.seed({key.encode(): (value.encode(), b"") for key, value in in_map.items()})
         settings = load_settings({}, {"SEED_FILE": str(path)})
-        self.file = MountedFile(self.api.store, settings, {})
+        self.file = MountedFile(self.api.store, settings, Content({}, 0))
         self.drift = SeedDrift(self.api.store, settings, self.file, KeyNames(self.api.store, {0xA1: "shop-1"}.get))
         self.change(json.dumps(in_file))
 

@@ -16,11 +16,12 @@ from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
 
 FLAGS = {"newCart": b"true", "courier": b"bike\n", "retries": b"3"}
+EMPTY = "the folder has no file that could be a key; check the path, and that the ConfigMap exists"
 
 
 def load(folder, **environ):
-    items, problems = load_seed_file(load_settings({}, {"SEED_FILE": str(folder), "SEED_PREFIX": "flags/"} | environ))
-    return {key.decode(): item.value for key, item in items.items()}, problems
+    file = load_seed_file(load_settings({}, {"SEED_FILE": str(folder), "SEED_PREFIX": "flags/"} | environ))
+    return {key.decode(): item.value for key, item in file.items.items()}, file.problems
 
 
 def write_files(folder, files):
@@ -61,9 +62,19 @@ def test_json_file_and_folder_with_the_prefix_are_the_same_version_as_whole_keys
 def test_flags_follow_a_config_map_down_to_its_last_key(tmp_path):
     mount_config_map(tmp_path, FLAGS)
     node = Node(tmp_path)
-    for files, flags in (({"newCart": b"false", "x": b"0.5"}, {"newCart": False, "x": 0.5}), ({}, {})):
+    for files, flags in (
+        ({"newCart": b"false", "theme.json": b'{"a": 1}'}, {"newCart": False, "theme.json": {"a": 1}}),
+        ({"theme.json": b'{"a": 2}'}, {"theme.json": {"a": 2}}),
+    ):
         mount_config_map(tmp_path, files)
         assert (node.flags(), node.warnings) == (flags, [])
+
+
+@pytest.mark.parametrize("name", ["theme.json", "compiler-flags.json"])
+def test_node_starts_with_a_folder_whose_only_key_is_a_document(tmp_path, name):
+    mount_config_map(tmp_path, {name: b'{"a": 1}'})
+    node = Node(tmp_path)
+    assert (node.flags(), node.api.status.warnings()) == ({name: {"a": 1}}, [])
 
 
 def test_flags_follow_a_plain_folder(tmp_path):
@@ -102,38 +113,52 @@ def test_hidden_files_are_no_keys_and_a_subfolder_is_named(tmp_path):
 @pytest.mark.parametrize(
     ("files", "cause"),
     [
-        ({"flags.json": b'{"other": true}'}, "it is the folder of 'flags.json', which would be a single key; name "),
-        ({"flags.json": b'{"other": true}', "README.md": b"# Flags"}, "it is the folder of 'flags.json'"),
-        ({"shop.yaml": b"other: true\n"}, "it is the folder of 'shop.yaml'"),
-        ({"shop.json": b'{"newCart": true}', "LOG_LEVEL": b"info"}, "'shop.json' looks like the seed file itself"),
-        ({".env": b"newCart=true\n"}, "it is a folder with no file that could be a key"),
+        ({"flags.json": b'{"other": true}'}, "'flags.json' seems to be a whole file of keys; name that file in "),
+        ({"flags.json": b"{}", "README.md": b"# Flags"}, "'flags.json' seems to be a whole file"),
+        ({"shop.yaml": b"other: true\n"}, "'shop.yaml' seems to be a whole file"),
+        ({"flags.env": b"\xef\xbb\xbfnewCart=true\n"}, "with --from-env-file in place of --from-file"),
+        ({"flags.txt": b"a=1\nnewCart=true\n", "LOG_LEVEL": b"info"}, "'flags.txt' seems to be a whole file"),
+        ({"flags": '{"flags/retries": 1}'.encode("utf-16")}, "'flags' seems to be a whole file"),
+        ({"LOG_LEVEL": b"info", "TRIES": b"retries"}, "'flags/retries'); to replace them on purpose"),
+        ({".env": b"newCart=true\n"}, EMPTY),
+        ({}, EMPTY),
         ({"a": bytes(2**20 + 1)}, "the value of 'a' is too long"),
         (dict.fromkeys("abc", bytes(2**20)), "has over 2 MiB"),
     ],
-    ids=range(7),
+    ids=range(11),
 )
 def test_unusable_folder_deletes_no_flag(tmp_path, files, cause):
     mount_config_map(tmp_path, FLAGS)
     node = Node(tmp_path)
     mount_config_map(tmp_path, files)
     assert node.flags() == {"newCart": True, "courier": "bike", "retries": 3}
-    assert ([cause in warning for warning in node.warnings], node.api.node.seeds.managed.is_unapplied) == ([True], True)
+    assert ([cause in warning for warning in node.warnings], node.api.node.seeds.is_unapplied) == ([True], True)
 
 
 @pytest.mark.parametrize(
     ("prepare", "cause"),
     [
-        (lambda _: None, "it is a folder with no file that could be a key"),
-        (lambda folder: mount_config_map(folder / "flags", FLAGS), "it is a folder with no file that could be a key"),
         (lambda folder: (folder / "a").symlink_to("b"), "No such file or directory"),
         (lambda folder: write_files(folder, dict.fromkeys("ab", bytes(600_000))), r"1200002 bytes \(limit 1051648, "),
     ],
-    ids=["empty", "parent of the mount", "dangling link", "too large together"],
+    ids=["dangling link", "too large together"],
 )
 def test_node_does_not_start_with_an_unusable_folder(tmp_path, prepare, cause):
     prepare(tmp_path)
     with pytest.raises(SettingError, match=cause):
         load(tmp_path, MAX_STORE_BYTES="1024")
+
+
+@pytest.mark.parametrize(
+    "prepare",
+    [lambda _: None, lambda folder: mount_config_map(folder, {}), lambda folder: mount_config_map(folder / "a", FLAGS)],
+    ids=["empty", "missing optional ConfigMap", "parent of the mount"],
+)
+def test_node_starts_with_an_empty_folder_and_names_it(tmp_path, prepare):
+    prepare(tmp_path)
+    node = Node(tmp_path)
+    assert node.flags() == {}
+    assert f"SEED_FILE: {EMPTY}" in [each.text for each in node.api.status.warnings()]
 
 
 @pytest.mark.parametrize("step", range(12))
@@ -154,7 +179,7 @@ def test_update_at_any_step_of_the_read_gives_one_whole_version(tmp_path, monkey
     settings = load_settings({}, {"SEED_FILE": str(tmp_path), "SEED_PREFIX": "/"})
     for module, name in ((os, "scandir"), (os, "stat"), (builtins, "open")):
         monkeypatch.setattr(module, name, updating(getattr(module, name)))
-    items, _ = load_seed_file(settings)
+    items = load_seed_file(settings).items
     monkeypatch.undo()
     assert {key.decode()[1:]: item.value for key, item in items.items()} in (first, second)
 

@@ -1,55 +1,129 @@
-"""The guard refuses a file whose keys are mistaken, and no right file."""
+"""A file that would delete managed keys, and keep none of those that the map has, is refused."""
 
 import pytest
 
+from tests.unit.seeds.pods import A
+
 LIVE = {"flags/beta": "on", "flags/pay:card": "on", "canary/flags/beta": "off", "canary/limit": "5", "legacy:a:b": "1"}
+OTHER = {"flags/other": "on"}
 
 
-def follow(cluster, prefixes, file, seed_prefix=""):
-    """Returns the keys with a value and the warnings, after a pod with this file has copied `LIVE`."""
+def join(cluster, prefixes, file, seed_prefix=""):
+    """Returns a pod with this file that has copied `LIVE` from a pod without managed keys, and has turned ready."""
     cluster.start(LIVE, prefixes=())
     pod = cluster.join(file, tuple(prefixes.split()), seed_prefix=seed_prefix)
+    pod.api.node.seeds._apply()
     pod.managed.follow()
-    return {key.decode() for key, value in pod.api.values().items() if value and key[0]}, pod.report("warnings")
+    return pod
+
+
+def keys_of(pod):
+    return {key.decode() for key, value in pod.api.values().items() if value and key[0]}
 
 
 @pytest.mark.parametrize(
     ("prefixes", "file", "deleted"),
     [
+        ("flags/", {"flags/beta": False, "flags/new": 1}, {"flags/pay:card"}),
         ("flags/ canary/", {"flags/beta": False, "flags/pay:card": True}, {"canary/flags/beta", "canary/limit"}),
-        ("canary/", {"flags/beta": False}, {"canary/flags/beta", "canary/limit"}),
-        ("flags/ canary/", {"flags/beta": 1, "flags/pay:card": 1, "limit": 1}, {"canary/flags/beta", "canary/limit"}),
-        ("legacy:", {"feature:checkout": True}, {"legacy:a:b"}),
-        ("legacy:", {"a:b": 1}, {"legacy:a:b"}),
-        ("legacy:", {"maintenance": False}, {"legacy:a:b"}),
-        ("flags/", {"feature:checkout": True}, {"flags/beta", "flags/pay:card"}),
+        ("flags/ canary/", {"canary/limit": 1, "beta": True}, {"flags/beta", "flags/pay:card", "canary/flags/beta"}),
+        ("flags/ legacy:", {}, {"flags/beta", "flags/pay:card", "legacy:a:b"}),
+        ("config/", {"config/new": 1}, set()),
+        ("config/", {"beta": True}, set()),
     ],
 )
-def test_right_file_is_applied(cluster, prefixes, file, deleted):
-    keys, warnings = follow(cluster, prefixes, file)
-    assert (LIVE.keys() - keys, warnings) == (deleted, [])
+def test_file_that_keeps_a_key_or_deletes_none_or_is_an_empty_object_is_applied(cluster, prefixes, file, deleted):
+    pod = join(cluster, prefixes, file)
+    assert (keys_of(pod), pod.report("warnings"), pod.gauge) == (LIVE.keys() - deleted | file.keys(), [], 0)
 
 
 @pytest.mark.parametrize(
-    ("prefixes", "seed_prefix", "file", "advice"),
+    ("prefixes", "seed_prefix", "file", "cause"),
     [
         ("flags/", "", {"new": True}, "write 'flags/new' in place of 'new', or set SEED_PREFIX=flags/ (for import, "),
         ("flags/", "", {"pay:card": 1}, "write 'flags/pay:card' in place of 'pay:card'"),
-        ("flags/ canary/", "", {"canary/limit": 1, "beta": True}, "write 'flags/beta' in place of 'beta'"),
-        ("canary/", "", {"limit": 1}, "write 'canary/limit' in place of 'limit'"),
+        ("flags/ canary/", "", {"a": 1, "limit": 1}, "write 'canary/limit' in place of 'limit'"),
+        ("flags/", "", {"flags/new": 1, "beta": 1}, "write 'flags/beta' in place of 'beta'"),
         ("flags/", "flags", {"new": True}, "give 'flags/' as the seed prefix, in place of 'flags'"),
         ("flags/", "flag/", {"beta": 1}, "give 'flags/' as the seed prefix, in place of 'flag/'"),
         ("flags/", "flags/", {"flags/beta": True}, "its keys have flags/ already; "),
-        ("flags/", "flags/", {"a.json": '{"beta": 1}', "b": 1}, "'a.json' looks like the seed file itself; "),
-        ("flags/", "flags/", {"a.json": '{"flags/beta": 1}', "b": 1}, "'a.json' looks like the seed file itself; "),
+        ("legacy:", "", {"feature:checkout": True}, "keep none ('legacy:a:b'); to replace"),
+        ("flags/ config/", "", {"config/new": 1}, "keep none ('flags/beta', 'flags/pay:card'); to replace"),
+        ("flags/", "", {"flags/beta": {"value": "on", "expiry": 1_600_000_000_000_001}}, "'); to replace"),
     ],
 )
-def test_mistaken_file_deletes_nothing(cluster, prefixes, seed_prefix, file, advice):
-    keys, (warning,) = follow(cluster, prefixes, file, seed_prefix)
-    assert (LIVE.keys() - keys, advice in warning) == (set(), True)
+def test_new_pod_with_a_file_that_keeps_no_key_changes_no_managed_key(cluster, prefixes, seed_prefix, file, cause):
+    pod = join(cluster, prefixes, file, seed_prefix)
+    (warning,) = pod.report("warnings")
+    managed = {key for key in keys_of(pod) ^ LIVE.keys() if key.startswith(tuple(prefixes.split()))}
+    assert (managed, cause in warning, pod.gauge) == (set(), True, 1)
 
 
-@pytest.mark.parametrize("file", [{"beta": 1, "theme.json": '{"beta": 1}'}, {"beta": 1, "flags/beta": 1}])
-def test_file_that_keeps_the_live_flag_may_also_name_it_elsewhere(cluster, file):
-    keys, warnings = follow(cluster, "flags/", file, "flags/")
-    assert (LIVE.keys() - keys, warnings) == ({"flags/pay:card"}, [])
+def test_refusal_says_how_to_replace_all_flags(cluster):
+    pod = cluster.start(A)
+    pod.mount(OTHER)
+    cluster.step()
+    assert pod.report("warnings") == [
+        "SEED_FILE is not applied, because it would delete the keys under flags/, and keep none ('flags/beta', "
+        "'flags/limit', 'flags/old'); to replace them on purpose, keep one of them in the file for one change, or "
+        "delete them first; a file that says {} deletes them all"
+    ]
+
+
+@pytest.mark.parametrize("step", [OTHER | {"flags/old": "on"}, {}, "delete"], ids=str)
+def test_all_flags_can_be_replaced_on_purpose_and_lagging_pods_warn_of_nothing(cluster, three, step):
+    if step == "delete":
+        three[0].api.delete("/keys?prefix=flags/")
+    else:
+        three[0].mount(step)
+    cluster.step()
+    three[0].mount(OTHER)
+    for _ in range(2):
+        cluster.step()
+    assert (cluster.flags, [pod.report("warnings") for pod in three]) == (OTHER, [[]] * 3)
+
+
+def test_older_file_is_refused_once_it_would_win_and_stays_so_between_two_searches(cluster):
+    old = cluster.start(A)
+    canary = cluster.join({})
+    cluster.step()
+    canary.mount(OTHER)
+    cluster.step()
+    assert old.gauge == 0
+    cluster.pods.remove(canary)
+    cluster.wait(120)
+    cluster.step()
+    old.managed.follow(gone=())
+    assert (old.flags, old.gauge) == (OTHER, 1)
+
+
+def test_file_that_was_applied_to_an_empty_map_does_not_delete_all_seeds_of_a_later_pod(cluster):
+    pod = cluster.start({"greeting": "hello"})
+    cluster.sync([pod, cluster.start(A, prefixes=())])
+    pod.managed.follow()
+    assert (pod.flags, pod.gauge) == (A, 1)
+
+
+@pytest.mark.parametrize(
+    ("seed_prefix", "file", "warning"),
+    [
+        ("flags/", {"flags/beta": True}, "its keys have flags/ already; remove that from the file, or leave the seed"),
+        ("", {"beta": True}, "none of its keys is under MANAGED_PREFIXES, so they are only initial values"),
+        ("flags/", {"beta": True, "flags": 1}, ""),
+        ("", {}, ""),
+    ],
+)
+def test_doubled_or_missing_prefix_gets_a_warning_on_an_empty_map(cluster, seed_prefix, file, warning):
+    pod = cluster.start(file, seed_prefix=seed_prefix)
+    texts = [each.text.removeprefix("SEED_FILE: ") for each in pod.api.status.warnings()]
+    assert [text[: len(warning)] for text in texts] == ([warning] if warning else [])
+
+
+@pytest.mark.parametrize("text", ['{"flags/beta": ', None], ids=["broken", "missing"])
+def test_gauge_shows_a_file_with_which_no_pod_starts_also_without_managed_keys(cluster, text):
+    pod, gauges = cluster.start(A, prefixes=()), []
+    for content in (A, text, A):
+        pod.path.unlink() if content is None else pod.mount(content)
+        pod.api.node.seeds.tick()
+        gauges.append(pod.gauge)
+    assert gauges == [0, 1, 0]

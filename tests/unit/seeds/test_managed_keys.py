@@ -174,10 +174,9 @@ def test_doubtful_value_of_a_changed_file_is_named_until_the_next_change(cluster
     assert "input" not in [each.subject for each in pod.api.status.warnings()]
 
 
-@pytest.mark.parametrize("file", [{}, {"config/greeting": "Hello"}, {"greeting": "Hello"}, {"config/on": True}])
-def test_last_flag_can_be_removed(cluster, file):
+def test_last_flag_can_be_removed(cluster):
     pod = cluster.start(A)
-    pod.mount(file)
+    pod.mount({})
     cluster.step()
     assert (pod.flags, pod.report("warnings")) == ({}, [])
 
@@ -242,9 +241,9 @@ def test_file_that_another_workload_s_file_has_prevailed_over_for_five_minutes_i
 def test_mount_that_always_lags_behind_frequent_changes_raises_nothing(cluster, three):
     for number in range(8):
         for pod in three[1:]:
-            pod.mount({"flags/number": number})
+            pod.mount({"flags/limit": number})
         cluster.step()
-        three[0].mount({"flags/number": number + 1})
+        three[0].mount({"flags/limit": number + 1})
         cluster.step()
         cluster.wait(80)
     assert [pod.gauge for pod in three] == [0, 0, 0]
@@ -277,7 +276,8 @@ def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, thr
     rng, source = random.Random(seed), A
     for _ in range(12):
         if rng.random() < 0.4:
-            source = {f"flags/{name}": rng.choice("xy") for name in rng.sample("abcd", rng.randint(0, 4))}
+            names = rng.sample("abcd", rng.randint(0, 4))
+            source = {f"flags/{name}": rng.choice("xy") for name in names and [*names, "limit"]}
         rng.choice(three).mount(source)
         cluster.step(rng.sample(three, rng.randint(1, 3)))
     for pod in three:

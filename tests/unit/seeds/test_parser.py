@@ -91,18 +91,12 @@ def test_error_for_a_folder_asks_for_a_file(tmp_path):
     )
 
 
-def test_keys_with_colons_get_no_advice(tmp_path):
-    ignored = IgnoredInput()
-    seeds = seeds_in(tmp_path, b'{"feature:checkout": true, "limit:max": 20}', ignored)
-    assert (seeds, ignored.recent()) == ({b"feature:checkout": b"true", b"limit:max": b"20"}, [])
-
-
 @pytest.mark.parametrize("typed", ["flags/", " flags/ ", '"flags/"', "flags/\r", "flags/,"])
 def test_prefix_goes_before_each_key(tmp_path, typed):
     (tmp_path / "file").write_text('{"a": "20", "b/c": {"value": "1"}}')
-    items, problems = load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path / "file"), "SEED_PREFIX": typed}))
-    assert [*items] == [b"flags/a", b"flags/b/c"]
-    assert [problem.partition(";")[0] for problem in problems] == ["the flag 'a' is a number, despite its quotes"]
+    file = load_seed_file(load_settings({}, {"SEED_FILE": str(tmp_path / "file"), "SEED_PREFIX": typed}))
+    assert [*file.items] == [b"flags/a", b"flags/b/c"]
+    assert [problem.partition(";")[0] for problem in file.problems] == ["the flag 'a' is a number, despite its quotes"]
 
 
 @pytest.mark.parametrize(("typed", "advice"), [("a/,b/", "give only one prefix"), ("flags/*", "so write flags/")])

@@ -119,7 +119,7 @@ def test_file_that_a_wrong_clock_has_dated_ahead_gives_way_when_it_is_gone(clust
 def test_receipt_does_not_grow_with_the_number_of_releases(cluster):
     pod, sizes = cluster.start(A), []
     for number in range(40):
-        pod.mount({"flags/number": number})
+        pod.mount({"flags/limit": number})
         cluster.step()
         sizes.append(len(pod.store.get_stored(RECEIPT).value))
     assert sizes[20] == sizes[39] < 1000
