@@ -4,6 +4,7 @@ Invariant: a warning shows no value.
 """
 
 import logging
+import re
 
 from gossip.input.json_input import parse_json
 from gossip.input.text import to_utf8
@@ -16,6 +17,9 @@ _BOOLEANS = {"true": True, "false": False, "on": True, "off": False}
 
 _MAX_LENGTH = 64
 """A longer value is not examined. A boolean word is shorter, even in UTF-16 with a line break."""
+
+_ENV_VALUE = re.compile(rb"""[ \t]*(?P<quote>["']?)(?P<word>[\w.+-]+)(?P=quote)(?:[ \t]+(?:#.*)?)?""")
+"""Matches one word of a `.env` file, with its quotes and its comment."""
 
 _MAX_REMEMBERED = 1_000
 """The most mistyped flags that a node remembers. It misses further ones."""
@@ -46,16 +50,32 @@ def _is_boolean(value: bytes) -> bool:
         return False
 
 
+def _is_number(value: bytes) -> bool:
+    try:
+        return len(value) <= _MAX_LENGTH and type(parse_json(value)) in (int, float)
+    except ValueError:
+        return False
+
+
+def without_env_syntax(key: bytes, value: bytes) -> bytes:
+    """Returns a boolean flag without the quotes and the comment of a `.env` file, and a number without its comment.
+
+    kubectl keeps both. Any other value stays as it is: `#` may belong to a string, and quotes make `"1.10"` one.
+    """
+    match = _ENV_VALUE.fullmatch(value) if key.startswith(FLAG_PREFIX) else None
+    if not match or match["word"] == value.strip():
+        return value
+    if _is_boolean(match["word"]):
+        return match["word"].lower()  # a node of 0.15 serves only this spelling as a boolean
+    return match["word"] if _is_number(match["word"]) and not match["quote"] else value
+
+
 def explain_quoted_number(key: bytes, value: bytes) -> str:
     """Returns the warning for a string of a seed file that is a number as a flag; empty for other strings."""
-    if not key.startswith(FLAG_PREFIX) or len(value) > _MAX_LENGTH:
-        return ""
-    try:
-        is_number = type(parse_json(value)) in (int, float)
-    except ValueError:
+    if not (key.startswith(FLAG_PREFIX) and _is_number(value)):
         return ""
     advice = r'for a number, remove them; for text, write it like "\"1.10\""'
-    return f"{_subject(key)} is a number, despite its quotes; {advice}" if is_number else ""
+    return f"{_subject(key)} is a number, despite its quotes; {advice}"
 
 
 def _subject(key: bytes) -> str:

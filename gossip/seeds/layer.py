@@ -22,7 +22,7 @@ class SeedLayer:
         context.ignored_input.note("SEED_FILE", file.problems)
         self._seeds = to_entries(file.items, settings)
         """The entries of SEED_FILE at the node's start, by key."""
-        at_start = Content(self._seeds, store.clock.wall(), is_folder=file.is_folder)
+        at_start = Content(self._seeds, store.clock.wall(), is_folder=file.is_folder, as_typed=file.as_typed)
         del file  # a large file must not stay in memory twice
         self._file = MountedFile(store, settings, at_start)
         self._names = KeyNames(store, self._pod_of)

@@ -6,7 +6,7 @@ import os
 import stat
 import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from gossip.clock import UnixMicros
@@ -47,13 +47,20 @@ class Content:
     is_change: bool = False
     """Whether the node has had other keys or values in its file before."""
     is_folder: bool = False
+    as_typed: Mapping[bytes, bytes] = field(default_factory=dict)
+    """As in `SeedFile`."""
 
     @cached_property
     def digest(self) -> str:
-        """Identifies the keys and values, whatever their order and the file's format."""
+        """Identifies the keys and values, whatever their order and the file's format.
+
+        It covers a folder's values as typed, as in 0.15. With two digests for one folder, a starting pod would apply
+        that folder again, and so undo each `put`.
+        """
         hashed = hashlib.sha256()
         for key in sorted(self.seeds):
-            hashed.update(repr((key, *file_fields(self.seeds[key]))).encode())
+            value, *attributes = file_fields(self.seeds[key])
+            hashed.update(repr((key, self.as_typed.get(key, value), *attributes)).encode())
         return hashed.hexdigest()[:32]
 
 
@@ -110,7 +117,7 @@ class MountedFile:
             return f"the changed {error}; {effect}"
         # New pods start with this file, and this node may add its own seeds again (`Bootstrap.restart`).
         self._store.tombstones.set_seeded_keys({*self._start_keys, *file.items})
-        content = Content(file.items, written_at, file.problems, is_change, file.is_folder)
+        content = Content(file.items, written_at, file.problems, is_change, file.is_folder, file.as_typed)
         # A kubelet writes all files of a ConfigMap again if one of them changes. That must not make this one newer.
         is_same = is_change and content.digest == self.content.digest
         self.content = replace(self.content, problems=file.problems, is_folder=file.is_folder) if is_same else content

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
 from gossip.input.errors import InputTooLarge, InvalidInput
+from gossip.input.flag_types import without_env_syntax
 from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
 from gossip.seeds.folder import read_folder
@@ -39,6 +40,8 @@ class SeedFile(NamedTuple):
     problems: list[str]
     """A sentence for each mistake that doesn't prevent its use."""
     is_folder: bool
+    as_typed: Mapping[bytes, bytes] = {}
+    """The text in the folder, for each flag whose value lacks that text's quotes or comment."""
 
 
 def read_seeds(source: str | Iterable[bytes], settings: Settings) -> SeedFile:
@@ -58,7 +61,11 @@ def _read_folder(path: str, settings: Settings, limit: int) -> SeedFile:
         for_folder = "if each file is a key, set SEED_PREFIX (for import, --seed-prefix)"
         raise InvalidInput(f"it is a folder; name one file in it, with {example_for('')}; {for_folder}")
     items, problems = read_folder(path, settings.seed_prefix, limit, settings.max_value_bytes)
-    return SeedFile(items, problems, is_folder=True)
+    as_typed = {}
+    for key, item in items.items():
+        if (value := without_env_syntax(key, item.value)) != item.value:
+            as_typed[key], items[key] = item.value, item._replace(value=value)
+    return SeedFile(items, problems, is_folder=True, as_typed=as_typed)
 
 
 def _read_file(source: str | Iterable[bytes], settings: Settings, limit: int) -> SeedFile:

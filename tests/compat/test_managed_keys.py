@@ -6,10 +6,12 @@ import signal
 from contextlib import ExitStack
 
 import pytest
+import requests
 
 from gossip.client import Client
 from tests.support.cluster import have_equal_stores, start_node
 from tests.support.commands import doctor, run_command
+from tests.support.config_map import mount_config_map
 from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
@@ -36,11 +38,16 @@ class Pods(ExitStack):
         (folder / "secret").write_text("the secret of this deployment\n")
 
     def mount(self, number, flags):
+        """`flags` are those of a JSON file, or with bytes as values, the files of a folder."""
+        if any(isinstance(value, bytes) for value in flags.values()):
+            mount_config_map(self._folder / f"{number}.json", flags)
+            return
         (self._folder / "new").write_text(json.dumps(flags))
         (self._folder / "new").replace(self._folder / f"{number}.json")
 
     def flags(self, number, is_managed=True):
         files = f"--peer-secret-file={self._folder}/secret", f"--seed-file={self._folder}/{number}.json"
+        files += ("--seed-prefix=flags/",) * (self._folder / f"{number}.json").is_dir()
         return [*files, "--bootstrap-policy=strict", *["--managed-prefixes=flags/"] * is_managed]
 
     def start(self, number, flags, root=ROOT, is_managed=True):
@@ -141,6 +148,33 @@ def test_previous_release_and_this_one_read_each_other_s_receipts(pods, tmp_path
         starting = pods.start(2, flags, release if number else ROOT)
         assert [flags_of(node) for node in (*nodes, starting)] == [flags | {"flags/beta": "kill"}] * 3
         stop(starting)
+
+
+def served_by(node):
+    answer = requests.post(f"{node.url}/ofrep/v1/evaluate/flags", json={}, timeout=10).json()
+    return {flag["key"]: flag["value"] for flag in answer["flags"]}
+
+
+@pytest.mark.parametrize("is_upgrade", [True, False], ids=["upgrade", "downgrade"])
+def test_previous_release_and_this_one_agree_on_a_folder_with_comments(pods, tmp_path_factory, is_upgrade):
+    def wait_until_settled(flags):
+        wait_until(lambda: [*map(served_by, nodes)] == [flags] * 2 and have_equal_stores(nodes, 3)(), what=str(flags))
+        fingerprint = nodes[0].stats()["fingerprint"]
+        let_run(nodes[0], 3)  # each node looks at its folder at least twice
+        assert [(served_by(node), node.stats()["fingerprint"]) for node in nodes] == [(flags, fingerprint)] * 2
+
+    roots = [check_out(PREVIOUS_RELEASE, tmp_path_factory), ROOT][:: 1 if is_upgrade else -1]
+    files = {"pay": b"false # until the audit", "beta": b'"On"', "limit": b"5 # per minute"}
+    nodes = [pods.start(0, files, roots[0])]
+    assert run_command(nodes[0].url, "put", "flags/limit", "7")[0] == 0
+    nodes.append(pods.start(1, files, roots[1]))
+    wait_until_settled({"pay": False, "beta": True, "limit": 7})
+    for number in (1, 0):
+        pods.mount(number, files | {"limit": b"6 # per minute"})
+        wait_until(lambda: all(str(served_by(node)["limit"]).startswith("6") for node in nodes))
+    let_run(nodes[0], 2)
+    wait_until_settled({"pay": False, "beta": True, "limit": 6})
+    assert sum(node.log.count("applied SEED_FILE") for node in nodes) == 1
 
 
 def test_import_while_no_pod_manages_the_keys_warns_in_each_new_pod(pods):

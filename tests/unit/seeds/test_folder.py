@@ -99,6 +99,38 @@ def test_value_of_one_line_loses_its_line_break_and_others_stay(tmp_path, conten
     assert load(tmp_path) == ({"flags/a": value}, [])
 
 
+@pytest.mark.parametrize(
+    ("text", "flag"),
+    [
+        *((text, False) for text in ('"false"', "'Off'", "false # until the audit", '"OFF" # a "b"', " off\t#\r\n")),
+        ("True # a # b", True),
+        ("20 # per minute", 20),
+        ("-0.50 #half", -0.5),
+        ('"1.10"', "1.10"),
+        ('"20"', "20"),
+        *((text, text) for text in ("#ff0000", "https://a.example/#off", "on sale now", "on#1", "5#6", "007 # agent")),
+        *((text, text) for text in ("Order #5", "\"on'", "1e999 # a", "off # a\non\n", "on sale # now")),
+    ],
+)
+def test_quotes_and_comments_of_an_env_file_do_not_make_a_flag_a_string(tmp_path, text, flag):
+    mount_config_map(tmp_path, {"a": text.encode()})
+    node = Node(tmp_path)
+    assert (repr(node.flags()), node.api.status.warnings()) == (repr({"a": flag}), [])
+
+
+def test_keys_that_are_no_flags_keep_their_quotes_and_comments(tmp_path):
+    mount_config_map(tmp_path, {"a": b'"false"', "b": b"5 # five"})
+    assert load(tmp_path, SEED_PREFIX="config/") == ({"config/a": b'"false"', "config/b": b"5 # five"}, [])
+
+
+def test_text_that_0_15_writes_from_the_same_folder_becomes_the_flag_but_a_put_stays(tmp_path):
+    mount_config_map(tmp_path, {"a": b'"false"', "b": b"5 # five"})
+    node = Node(tmp_path)
+    node.api.put("/map/flags/a", b'"false"')
+    node.api.put("/map/flags/b", b"6 # six")
+    assert node.flags() == {"a": False, "b": "6 # six"}
+
+
 def test_hidden_files_are_no_keys_and_a_subfolder_is_named(tmp_path):
     write_files(
         tmp_path, {".hidden": b"1", "a~": b"1", "a": b"False\n", "theme.json": b'{"a": 1}', "deploy.env": b"prod"}
