@@ -9,7 +9,7 @@ from gossip.clock import MonotonicSeconds
 from gossip.context import Context
 from gossip.parsing.address import Address
 from gossip.seeds.managed import DIGEST_STATISTIC, UNVERIFIED_STATISTIC, ManagedKeys
-from gossip.seeds.receipts import GONE_SECONDS, Digests
+from gossip.seeds.receipts import GONE_SECONDS, HUNG_SECONDS, Digests
 from gossip.sync.pauses import PauseDetector
 from gossip.sync.peers.peer_client import PeerClient
 from gossip.sync.read_gate import ReadGate
@@ -26,7 +26,11 @@ log = logging.getLogger("gossipcar.node")
 
 
 class FileSearch:
-    """Finds out whether a running peer still has one of some files. A peer that doesn't answer may have one."""
+    """Finds out whether a running peer still has one of some files.
+
+    A *silent* peer, which doesn't answer, may have one. It counts for `HUNG_SECONDS`, and for as long as this node may
+    be the one that is cut off: its rollback would then undo the other side's file and writes when the network heals.
+    """
 
     def __init__(
         self,
@@ -40,9 +44,12 @@ class FileSearch:
         self._ask_stats = ask_stats
         self._now = now
         self._asked_at: MonotonicSeconds = -math.inf
-        self._seen_at = now()
+        self._unseen_since: MonotonicSeconds = math.inf
+        """Since when no search has found one of the files, although this node wasn't cut off; or infinite."""
+        self._denied_since: MonotonicSeconds = math.inf
+        """Since when all peers have answered each search, and none had one of the files; or infinite."""
         self._holder: Address | None = None
-        """The peer that last may have had one. It is asked first, so a search usually takes one request."""
+        """The peer whose latest answer named one of the files. It is asked first, so a search is usually short."""
 
     def is_gone(self) -> bool:
         """Returns whether no running peer has had one of the files for `GONE_SECONDS`. Blocks."""
@@ -51,14 +58,23 @@ class FileSearch:
             return False
         self._asked_at = now
         peers = sorted(self._running_peers(), key=lambda address: address != self._holder)
-        self._holder = next(filter(self._may_have_file, peers), None)
-        if self._holder:
-            self._seen_at = now
-        return now - self._seen_at >= GONE_SECONDS
+        silent = []
+        for address in peers:
+            if (stats := self._ask_stats(address)) is None:
+                silent.append(address)
+            elif stats.get(DIGEST_STATISTIC) in self._digests:
+                self._holder, self._unseen_since, self._denied_since = address, math.inf, math.inf
+                return False
+        if self._holder not in silent:
+            self._holder = None
+        is_cut_off = self._may_be_cut_off(len(silent), pods=1 + len(peers))
+        self._unseen_since = math.inf if is_cut_off else min(self._unseen_since, now)
+        self._denied_since = math.inf if silent else min(self._denied_since, now)
+        return now - self._denied_since >= GONE_SECONDS or now - self._unseen_since >= HUNG_SECONDS
 
-    def _may_have_file(self, address: Address) -> bool:
-        stats = self._ask_stats(address)
-        return stats is None or stats.get(DIGEST_STATISTIC) in self._digests
+    def _may_be_cut_off(self, silent: int, pods: int) -> bool:
+        # Of two pods, neither is a majority. So the silent one counts only if it is known to have one of the files.
+        return 2 * silent >= pods and (silent > 1 or self._holder is not None)
 
 
 class SeedFollower(Daemon):

@@ -78,7 +78,7 @@ class ManagedPrefix:
         content, receipt = self._content, self.receipt
         if not receipt or receipt.digest == content.digest or receipt.is_outdated_by(content):
             return None
-        return receipt.rivals_of(content, self._store.clock.wall())
+        return receipt.rivals_of(content)
 
     def compare(self, content: Content) -> None:
         """Updates `differing`, for the keys that have changed in the map or in the file."""
@@ -106,7 +106,9 @@ class ManagedPrefix:
             self._apply(replaced=receipt)
 
     def _wins(self, receipt: Receipt | None, gone: Collection[Digests]) -> bool:
-        return not receipt or receipt.is_outdated_by(self._content) or self.rivals() in gone
+        if not receipt or receipt.is_outdated_by(self._content):
+            return True
+        return self.rivals() in gone and not receipt.may_yet_replace(self._content, self._store.clock.wall())
 
     def keys_to_delete(self, gone: Collection[Digests]) -> list[bytes]:
         """Returns the keys that `follow` would delete now."""

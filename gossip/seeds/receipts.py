@@ -10,7 +10,7 @@ that led to it. A node whose file is another one applies that file when it wins:
 | is older | likewise, but no sooner than `MOUNT_LAG_SECONDS` after the applied file was mounted |
 
 A file's *rivals* are the applied file, and the ancestors that came after the file. They are *gone* if no running pod
-has had one of them for `GONE_SECONDS`, as after a failed release.
+has had one of them for `GONE_SECONDS`, as after a failed release. A pod that hangs may have one for `HUNG_SECONDS`.
 
 A kubelet dates a file when it writes the mount, so those dates order the versions of one ConfigMap. But it also does so
 at a pod's start. If each version has its own ConfigMap, the file of an old ReplicaSet's new pod is therefore the
@@ -33,6 +33,9 @@ from gossip.seeds.mounted import MOUNT_LAG_SECONDS, Content
 GONE_SECONDS = 15
 """A crashed sidecar is usually back sooner."""
 
+HUNG_SECONDS = 90
+"""A sidecar that pauses, or that hangs until its liveness probe restarts it, is usually back sooner."""
+
 MAX_ANCESTORS = 16
 
 Digests = frozenset[str]
@@ -53,12 +56,13 @@ class Receipt(NamedTuple):
         """Returns whether another file wins at once."""
         return content.written_at > self.written_at and (content.is_change or content.digest not in self.ancestors)
 
-    def rivals_of(self, content: Content, now: UnixMicros) -> Digests | None:
-        """Returns the files that must be gone for another file to win; None if it is too early to look for them."""
+    def may_yet_replace(self, content: Content, now: UnixMicros) -> bool:
+        """Returns whether the applied file may still be on its way to a mount that has another file."""
         # `abs`, because a wrong clock may have dated the applied file far ahead.
-        may_lag = abs(now - self.written_at) < (MOUNT_LAG_SECONDS - GONE_SECONDS) * MICROS
-        if may_lag and content.written_at <= self.written_at:
-            return None
+        return content.written_at <= self.written_at and abs(now - self.written_at) < MOUNT_LAG_SECONDS * MICROS
+
+    def rivals_of(self, content: Content) -> Digests:
+        """Returns the files that must be gone for another file to win."""
         later = self.ancestors[: self.ancestors.index(content.digest)] if content.digest in self.ancestors else ()
         return frozenset((self.digest, *later))
 

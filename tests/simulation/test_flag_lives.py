@@ -15,6 +15,7 @@ BATCHES = 2
 def rule_of_0_14(patch):
     patch(Receipt, "is_outdated_by", lambda receipt, content: content.written_at > receipt.written_at)
     patch(Receipt, "rivals_of", lambda receipt, *_: frozenset([receipt.digest]))
+    patch(Receipt, "may_yet_replace", lambda *_: False)
 
 
 def rollback_cuts_no_ancestor(patch, replaced_by=Receipt.replaced_by):

@@ -300,4 +300,45 @@ def test_file_is_gone_after_15_seconds_in_which_each_running_peer_has_denied_it(
         verdicts.append(search.is_gone())
         clock.now += 1
     assert verdicts == [False] * 15 + [is_gone]
-    assert asked == ([1, 2] * 6 if is_gone else [1] + [2] * 6)
+    assert asked == ([1] + [2] * 6 if answer and not is_gone else [1, 2] * 6)
+
+
+HOLDS, DENIES, SILENT = {"seedDigest": "b"}, {"seedDigest": "a"}, None
+
+
+def second_of_rollback(*phases):
+    """Returns after how many seconds the file is gone; None if never. A phase is (seconds, each peer's answer)."""
+    clock, answers = FakeMonotonicClock(), []
+    search, began = FileSearch({"b"}, lambda: range(len(answers)), answers.__getitem__, clock), clock.now
+    for seconds, answers[:] in phases:
+        for _ in range(seconds):
+            if search.is_gone():
+                return clock.now - began
+            clock.now += 1
+    return None
+
+
+@pytest.mark.parametrize(
+    ("phases", "second"),
+    [
+        pytest.param([(3, [DENIES, HOLDS]), (600, [DENIES])], 18, id="the canary stops"),
+        pytest.param([(1, [DENIES, SILENT, HOLDS]), (600, [DENIES, SILENT])], 93, id="an old pod hangs"),
+        pytest.param([(1, [SILENT, HOLDS]), (600, [SILENT])], 93, id="the only other old pod hangs"),
+        pytest.param([(1, [DENIES, HOLDS]), (600, [DENIES, SILENT])], 93, id="the canary hangs"),
+        pytest.param([(3, [DENIES, HOLDS]), (90, [DENIES, SILENT])] * 5, None, id="the canary pauses"),
+        pytest.param([(1, [HOLDS]), (60, [SILENT]), (12, []), (600, [HOLDS])], None, id="it hangs and restarts"),
+        pytest.param([(1, [DENIES, HOLDS]), (600, [SILENT, SILENT])], None, id="this pod is cut off"),
+        pytest.param([(600, [DENIES, SILENT, SILENT])], None, id="half of the pods are cut off"),
+        pytest.param([(1, [HOLDS]), (600, [SILENT])], None, id="this pod or the canary is cut off"),
+        pytest.param([(1, [HOLDS]), (5, [DENIES]), (600, [SILENT])], 93, id="a former holder hangs"),
+        pytest.param([(601, [SILENT] * 2), (5, [DENIES, SILENT]), (9, [DENIES, HOLDS])], None, id="a partition heals"),
+    ],
+)
+def test_silent_peers_delay_a_rollback_by_90_seconds_unless_this_pod_may_be_cut_off(phases, second):
+    assert second_of_rollback(*phases) == second
+
+
+def test_search_begins_while_mounts_may_lag_so_that_a_hung_pod_adds_no_wait(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    assert three[1].managed.rivals() == {frozenset([three[0].managed.peer_stats["seedDigest"]])}
