@@ -8,7 +8,7 @@ from gossip.cli import DONE, FAILED, NEGATIVE, WrongUsage, fail, warn, write_lin
 from gossip.cli.export_file import Batch, DamagedFile
 from gossip.cli.progress import count_keys
 from gossip.cli.seed_file import SeedSource, read_seed_file
-from gossip.cli.transfer import input_name, open_input, refuse_seed_prefix
+from gossip.cli.transfer import input_name, open_input, refuse_seed_options
 from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
@@ -33,7 +33,7 @@ def run_file_check(args: Namespace) -> int:
             if isinstance(content, SeedSource):
                 verdict = f"a valid seed file with {count_keys(_check_seeds(content, settings, name, prefixes))}"
             else:
-                refuse_seed_prefix(args)
+                refuse_seed_options(args)
                 verdict = f"a valid export with {count_keys(_check_export(content, store))}"
     except SettingError as error:
         raise WrongUsage(str(error)) from None

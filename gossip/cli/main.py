@@ -80,7 +80,9 @@ _OTHER_NAMES = {
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
 _IMPORT_ADVICE = {
     "--dry-run": "to import nothing, write --check",
-    **dict.fromkeys(("--prefix", "--match", "--pattern"), "import has no filter, but the URL can name one database"),
+    **dict.fromkeys(
+        ("--prefix", "--match", "--pattern"), "--only filters a seed file, and a URL can name one database"
+    ),
 }
 
 

@@ -29,10 +29,10 @@ MAX_HELD_BYTES = 32 * 2**20
 _FIELDS = FieldNames("key", "expiry", "ttl")
 
 
-def prune_prefix(argument: str) -> str:
-    """Returns a valid argument of `--prune`."""
+def key_prefix(argument: str) -> str:
+    """Returns a valid argument of `--prune` or `--only`."""
     if not argument:
-        raise ArgumentTypeError("an empty prefix would delete all other keys; give one such as flags/")
+        raise ArgumentTypeError("an empty prefix would match all keys; give one such as flags/")
     if argument.endswith("*"):
         raise ArgumentTypeError("a prefix is no pattern; leave the * out")
     return utf8(argument)

@@ -79,11 +79,15 @@ class ManagedKeys:
         return {"managedPrefixes": prefixes, "seedImport": self._import_command()} if self.is_on else {}
 
     def _import_command(self) -> str:
-        """Returns the command that gives the managed keys the file's values, if it runs beside this node."""
+        """Returns the command that gives the managed keys, and no others, the file's values, beside this node."""
         settings = self._settings
-        options = [f"--seed-prefix={settings.seed_prefix}"] if settings.seed_prefix else []
-        options += [f"--prune={each.prefix.decode()}" for each in self._prefixes]
-        return shlex.join(["gossipcar", "import", os.path.abspath(settings.seed_file), *options])
+        options = [("--seed-prefix", settings.seed_prefix)] if settings.seed_prefix else []
+        options += [(option, each.prefix.decode()) for each in self._prefixes for option in ("--only", "--prune")]
+        words = ["gossipcar", "import", os.path.abspath(settings.seed_file)]
+        for option, prefix in options:
+            # `/stats` escapes `=`, so it joins only a prefix that would look like an option.
+            words += [f"{option}={prefix}"] if prefix.startswith("-") else [option, prefix]
+        return shlex.join(words)
 
     def prefixes_without_seeds(self) -> tuple[bytes, ...]:
         """Returns the prefixes under which a starting node must add no seed: those to which a file was applied.

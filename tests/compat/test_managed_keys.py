@@ -202,7 +202,7 @@ def test_put_beside_a_worker_without_managed_keys_gives_no_warning_in_a_rollout(
 
 
 def test_backup_overrides_managed_keys_only_with_a_warning_that_restores_them(pods, tmp_path):
-    nodes = [pods.start(number, B) for number in range(3)]
+    nodes = [pods.start(number, B | {"session": "seeded"}) for number in range(3)]
     records = [{"Key": key, "value": value} for key, value in (A | {"session": "ann"}).items()]
     lines = [{"format": "gossipcar-export", "version": 1}, *records, {"end": True, "keys": 3}]
     (backup := tmp_path / "backup").write_text("".join(f"{json.dumps(line)}\n" for line in lines))

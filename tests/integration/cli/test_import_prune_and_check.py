@@ -179,6 +179,28 @@ def test_export_that_is_too_large_to_hold_back_changes_nothing_and_its_advice_wo
     assert import_file(text, "--prune=flags/")[1] == b"imported 1,101 keys; pruned 1 key\n"
 
 
+def test_only_leaves_the_other_keys_of_a_seed_file_alone(client, import_file):
+    text = '{"flags/a": 2, "config/b": 2, "session": 2}'
+    assert import_file(text, "--only=flags/", "--only=config/") == (0, b"imported 2 keys\n", "")
+    assert [client.get(key) for key in json.loads(text)] == [b"2", b"2", b"1"]
+    assert run(["import", "--check", "FILE", "--only=flags/"], {}) == (0, b"a valid seed file with 3 keys\n", "")
+
+
+@pytest.mark.parametrize(
+    ("text", "options", "status", "message"),
+    [
+        (EXPORT, ["--only=flags/"], 2, "only a seed file or folder takes --only; "),
+        (SEEDS, ["--only="], 2, "an empty prefix"),
+        (SEEDS, ["--only=config/", "--prune=flags/"], 2, "--prune 'flags/' would delete keys that --only leaves out"),
+        (SEEDS, ["--only=config/", "--prune=config/"], 4, "and keep none"),
+    ],
+)
+def test_mistaken_use_of_only_changes_nothing(text, options, status, message, client, import_file):
+    result = import_file(text, *options)
+    assert (result[0], message in result[2]) == (status, True)
+    assert {key: entry.value for key, entry in client.entries()} == dict.fromkeys(BEFORE, b"1")
+
+
 def test_empty_folder_deletes_nothing_and_fails_the_check(node, client, tmp_path):
     mount_config_map(tmp_path / "FOLDER", {})
     options = "FOLDER", "--seed-prefix=flags/", "--prune=flags/"
