@@ -19,6 +19,7 @@ from typing import Any
 from gossip.cli import DONE, FAILED, NEGATIVE, NOT_REACHABLE, WrongUsage, fail, warn, write, write_line
 from gossip.cli.writers import describe_write, pod_names
 from gossip.client import Client, ConditionFailed, Entry, NotConfirmed, NotReachable, RequestRefused
+from gossip.parsing.stats_lines import format_stats
 from gossip.parsing.units import to_seconds
 
 _TIMEOUT_SECONDS = 5.0
@@ -372,8 +373,7 @@ def declare_stats(new_parser: NewParser) -> None:
 
 
 def _run_stats(client: Client, _: Namespace) -> int:
-    for name, value in client.stats().items():
-        write(f"{name}={value}\n".encode())
+    write(format_stats(client.stats()).encode())
     return DONE
 
 

@@ -40,7 +40,8 @@ async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = 
 /** Fetches `/stats`, and returns a Map from the name of each statistic to its value as text. */
 async function fetchStats() {
   const lines = (await fetchText('/stats')).split('\n').filter((line) => line.includes('='));
-  return new Map(lines.map((line) => [line.slice(0, line.indexOf('=')), line.slice(line.indexOf('=') + 1)]));
+  const decode = (value) => value.replace(/\\u00(3d|0d|0a|5c)/g, (escape) => JSON.parse(`"${escape}"`));
+  return new Map(lines.map((line) => [line.slice(0, line.indexOf('=')), decode(line.slice(line.indexOf('=') + 1))]));
 }
 
 async function fetchJson(path, parameters, signal) {

@@ -13,6 +13,8 @@ from types import TracebackType
 
 import requests
 
+from gossip.client.results import parse_stats
+
 ROOT = Path(__file__).parents[2]
 START_SECONDS = 60.0
 """A node that has not printed its addresses within this time is killed, and its test fails."""
@@ -128,5 +130,4 @@ class RunningNode:
         return response.content if response.status_code == 200 else None
 
     def stats(self) -> dict[str, str]:
-        text = requests.get(f"{self.url}/stats", timeout=10).text
-        return dict(line.split("=", 1) for line in text.splitlines())
+        return parse_stats(requests.get(f"{self.url}/stats", timeout=10).text)

@@ -199,3 +199,9 @@ def test_killed_peer_keeps_its_name_and_when_it_was_last_seen(browser: Browser) 
         browser.element("#key-rows summary").click()
         browser.wait_for_text("#key-rows", "Written by")
         assert browser.texts("#key-rows dd")[3] == "second"
+
+
+def test_page_shows_an_equals_sign_that_the_statistics_escape(browser: Browser) -> None:
+    with RunningNode("--my-pod-name=a=b") as node:
+        browser.open(node.url)
+        browser.wait_for_text("h1", "a=b")
