@@ -59,7 +59,7 @@ def test_life_passes_but_not_with_a_planted_fault(plant, seed_of_life, is_genera
 
 @pytest.mark.parametrize(
     ("seed_of_life", "excuse"),
-    [(616, Excuse.SAME_FILE_AT_ONCE), (56, Excuse.FILE_WITHOUT_POD), (43, Excuse.UNSEEN_ROLLBACK)],
+    [(616, Excuse.SAME_FILE_AT_ONCE), (56, Excuse.FILE_WITHOUT_POD), (55, Excuse.UNSEEN_ROLLBACK)],
 )
 def test_manual_names_each_excuse_and_a_life_needs_it(seed_of_life, excuse):
     assert excuse.value in " ".join((ROOT / "docs/internals/mechanisms.md").read_text().split())
