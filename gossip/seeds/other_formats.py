@@ -7,15 +7,15 @@ from typing import Any
 _FIRST_LINE = re.compile(rb"^[ \t]*([^#\s].*)", re.MULTILINE)
 """Finds the first line that is neither blank nor a comment."""
 
-_TEXT_FORMATS = (
-    (re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)"), "it looks like YAML; convert it with `yq -o json FILE`"),
-    (
-        re.compile(rb"(export\s+)?[\w./-]+\s*=|\[[A-Za-z_][\w.-]*\]\s*$"),
-        "it looks like a .env, TOML or properties file; for lines such as a=off, mount the ConfigMap from `kubectl "
-        "create configmap NAME --from-env-file=FILE` as a folder, with SEED_PREFIX",
-    ),
+_YAML_LINE = re.compile(rb"---|- |[\w\"'][^\s={]*:(\s|$)")
+_ASSIGNMENT_OR_SECTION = re.compile(rb"(export\s+)?[\w./-]+\s*=|\[[A-Za-z_][\w.-]*\]\s*$")
+_EXPORT = re.compile(rb"^[ \t]*export[ \t]", re.MULTILINE)
+
+_FROM_ENV = "kubectl create configmap NAME --from-env-file=FILE"
+_FROM_ENV_WITH_EXPORT = (
+    "sed -E 's/^[[:blank:]]*export[[:blank:]]+//' FILE | kubectl create configmap NAME --from-env-file=/dev/stdin"
 )
-"""Patterns for the first line of a file that is no JSON, each with its explanation."""
+"""kubectl refuses a line that begins with `export`."""
 
 _FROM_FLAGD = (
     "it looks like a file of flagd; to keep each flag's default variant, without its targeting, convert it with `jq "
@@ -29,8 +29,16 @@ _JQ_NAME = re.compile("[A-Za-z_][A-Za-z0-9_]{0,39}")
 
 def explain_text(text: bytes) -> str:
     """Returns what a text that is no JSON seems to be, and how to convert it; empty if that is unknown."""
-    line = _FIRST_LINE.search(text)
-    return next((advice for pattern, advice in _TEXT_FORMATS if line and pattern.match(line[1])), "")
+    line = found[1] if (found := _FIRST_LINE.search(text)) else b""
+    if _YAML_LINE.match(line):
+        return "it looks like YAML; convert it with `yq -o json FILE`"
+    if not _ASSIGNMENT_OR_SECTION.match(line):
+        return ""
+    command = _FROM_ENV_WITH_EXPORT if _EXPORT.search(text) else _FROM_ENV
+    return (
+        "it looks like a .env, TOML or properties file; for lines such as a=off, mount the ConfigMap from "
+        f"`{command}` as a folder, with SEED_PREFIX"
+    )
 
 
 def explain_object(name: str, members: Mapping[str, Any], file: Mapping[str, Any]) -> str:
