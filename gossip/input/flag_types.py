@@ -1,9 +1,10 @@
-"""Finds *mistyped* flags, such as the string `False`. For these, OpenFeature returns the application's default.
+"""The boolean words, and *mistyped* flags, for which OpenFeature returns the application's default.
 
-Invariant: a warning shows no value but a spelling of the four boolean words.
+Invariant: a warning shows no value.
 """
 
 import logging
+import re
 
 from gossip.input.json_input import parse_json
 from gossip.input.text import to_utf8
@@ -12,13 +13,13 @@ from gossip.store.entries.entry import Entry
 from gossip.store.keys.flags import FLAG_PREFIX
 from gossip.store.store import Store
 
-BOOLEANS = {"on": True, "off": False}
-"""Words that count as boolean flag values, in addition to JSON's `true` and `false`."""
-
-_WORDS = {*BOOLEANS, "true", "false"}
+_BOOLEANS = {"true": True, "false": False, "on": True, "off": False}
 
 _MAX_LENGTH = 64
 """A longer value is not examined. A boolean word is shorter, even in UTF-16 with a line break."""
+
+_ENV_VALUE = re.compile(rb"""[ \t]*(?P<quote>["']?)(?P<word>[\w.+-]+)(?P=quote)(?:[ \t]+(?:#.*)?)?""")
+"""Matches one word of a `.env` file, with its quotes and its comment."""
 
 _MAX_REMEMBERED = 1_000
 """The most mistyped flags that a node remembers. It misses further ones."""
@@ -26,12 +27,9 @@ _MAX_REMEMBERED = 1_000
 log = logging.getLogger("gossipcar.serving")
 
 
-def explain_boolean(key: bytes, value: bytes) -> str:
-    """Returns the warning for a flag that only its letter case keeps from being a boolean; empty for other values."""
-    word = _word_of(value) if key.startswith(FLAG_PREFIX) else ""
-    if word in _WORDS or word.lower() not in _WORDS:
-        return ""
-    return f"{_subject(key)} is the string {word}, not a boolean; write {word.lower()}"
+def boolean_of(text: str) -> bool | None:
+    """Returns the boolean that a flag's text stands for, in any letter case; None if it is no boolean word."""
+    return _BOOLEANS.get(text.strip().lower())
 
 
 def explain_emptied(key: bytes, old: Entry | None) -> str:
@@ -39,33 +37,45 @@ def explain_emptied(key: bytes, old: Entry | None) -> str:
 
     axios and requests send no body for `false`. An empty flag that was no boolean is likely to be meant.
     """
-    if not (key.startswith(FLAG_PREFIX) and old and is_boolean(old.value or b"")):
+    if not (key.startswith(FLAG_PREFIX) and old and _is_boolean(old.value or b"")):
         return ""
     return f"{_subject(key)} is now empty, not a boolean; some clients send no body for false, so write it as text"
 
 
-def is_boolean(value: bytes) -> bool:
-    """Returns whether a value is a boolean word, in any letter case."""
-    return _word_of(value).lower() in _WORDS
-
-
-def _word_of(value: bytes) -> str:
+def _is_boolean(value: bytes) -> bool:
+    """Returns whether a value is a boolean word."""
     try:
-        return to_utf8(value).decode().strip() if len(value) <= _MAX_LENGTH else ""
+        return len(value) <= _MAX_LENGTH and boolean_of(to_utf8(value).decode()) is not None
     except UnicodeDecodeError:
-        return ""
+        return False
+
+
+def _is_number(value: bytes) -> bool:
+    try:
+        return len(value) <= _MAX_LENGTH and type(parse_json(value)) in (int, float)
+    except ValueError:
+        return False
+
+
+def without_env_syntax(key: bytes, value: bytes) -> bytes:
+    """Returns a boolean flag without the quotes and the comment of a `.env` file, and a number without its comment.
+
+    kubectl keeps both. Any other value stays as it is: `#` may belong to a string, and quotes make `"1.10"` one.
+    """
+    match = _ENV_VALUE.fullmatch(value) if key.startswith(FLAG_PREFIX) else None
+    if not match or match["word"] == value.strip():
+        return value
+    if _is_boolean(match["word"]):
+        return match["word"].lower()  # a node of 0.15 serves only this spelling as a boolean
+    return match["word"] if _is_number(match["word"]) and not match["quote"] else value
 
 
 def explain_quoted_number(key: bytes, value: bytes) -> str:
     """Returns the warning for a string of a seed file that is a number as a flag; empty for other strings."""
-    if not key.startswith(FLAG_PREFIX) or len(value) > _MAX_LENGTH:
-        return ""
-    try:
-        is_number = type(parse_json(value)) in (int, float)
-    except ValueError:
+    if not (key.startswith(FLAG_PREFIX) and _is_number(value)):
         return ""
     advice = r'for a number, remove them; for text, write it like "\"1.10\""'
-    return f"{_subject(key)} is a number, despite its quotes; {advice}" if is_number else ""
+    return f"{_subject(key)} is a number, despite its quotes; {advice}"
 
 
 def _subject(key: bytes) -> str:
@@ -73,7 +83,7 @@ def _subject(key: bytes) -> str:
 
 
 class MistypedFlags:
-    """The flags in the map that were meant as booleans, whichever protocol or peer wrote them."""
+    """The boolean flags in the map that have become empty, whichever protocol or peer wrote them."""
 
     def __init__(self, store: Store) -> None:
         """Call this while the store is empty."""
@@ -86,9 +96,7 @@ class MistypedFlags:
         if not key.startswith(FLAG_PREFIX) or (old and new and old.value == new.value):
             return
         self._problems.pop(key, None)
-        if not new or new.value is None:
-            return
-        problem = explain_boolean(key, new.value) if new.value else explain_emptied(key, old)
+        problem = explain_emptied(key, old) if new and new.value == b"" else ""
         if problem and len(self._problems) < _MAX_REMEMBERED:
             self._problems[key] = problem
 

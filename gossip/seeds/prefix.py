@@ -1,13 +1,16 @@
 """Makes the keys under one of MANAGED_PREFIXES follow SEED_FILE. `receipts.py` says which pod's file wins.
 
 A node *applies* a file that wins: it makes all keys equal to the file, and writes a receipt. While its file is the
-applied one, it restores the keys that differ from the file, unless they were written *by hand*: after the receipt.
+applied one, it restores the keys that differ from the file, unless they were changed *by hand*: written after the
+receipt, or given another TTL.
 
 Invariants:
 
-- A write by hand lasts until another file is applied, because it is later than the receipt, or until it expires.
+- A change by hand lasts until another file is applied, or until it expires.
 - The file's value then takes the timestamp just after the expired write. So it undoes no later write or delete that
   this node has missed, as in a partition, and all nodes make the same entry.
+- A node of 0.15 writes a folder's flag as typed, such as `off # until May`. The flag's value follows in the same way.
+  That entry is later than the receipt, so 0.15 takes it for a write by hand, and leaves it alone.
 - Only keys that differ are written, so an idle cluster writes nothing.
 - The receipt is dated after its keys. So if nodes apply different files at once, the receipt that wins is later than
   the other file's keys, which are then restored.
@@ -17,13 +20,15 @@ Invariants:
 """
 
 import logging
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from itertools import filterfalse
 
 from gossip.clock import UnixMicros
 from gossip.seeds.mounted import Content, Seed, file_fields
 from gossip.seeds.receipts import Digests, Receipt, decode_receipt
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.entry import DERIVED_ORIGIN, MAX_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
+from gossip.store.entries.attributes import has_revision
+from gossip.store.entries.entry import MAX_ORIGIN, RESTORED_ORIGIN, REVISED_SEED_TIME, SEED_TIME, Entry
 from gossip.store.errors import ConditionFailed, StoreFull
 from gossip.store.store import Store
 
@@ -73,7 +78,7 @@ class ManagedPrefix:
         content, receipt = self._content, self.receipt
         if not receipt or receipt.digest == content.digest or receipt.is_outdated_by(content):
             return None
-        return receipt.rivals_of(content, self._store.clock.wall())
+        return receipt.rivals_of(content)
 
     def compare(self, content: Content) -> None:
         """Updates `differing`, for the keys that have changed in the map or in the file."""
@@ -97,8 +102,26 @@ class ManagedPrefix:
             self._restore(receipt)
         elif not receipt and not self.differing:
             self._write_first_receipt()
-        elif not receipt or receipt.is_outdated_by(content) or self.rivals() in gone:
+        elif self._wins(receipt, gone):
             self._apply(replaced=receipt)
+
+    def _wins(self, receipt: Receipt | None, gone: Collection[Digests]) -> bool:
+        if not receipt or receipt.is_outdated_by(self._content):
+            return True
+        return self.rivals() in gone and not receipt.may_yet_replace(self._content, self._store.clock.wall())
+
+    def keys_to_delete(self, gone: Collection[Digests]) -> list[bytes]:
+        """Returns the keys that `follow` would delete now."""
+        receipt = self.receipt
+        unwanted = [key for key in self.differing if not self._wanted(key) and self._store.get(key)]
+        if receipt and receipt.digest == self._content.digest:
+            until = self._applied_at(receipt)
+            return [key for key in unwanted if self._is_outdated(key, until) and not self._is_renewed(key)]
+        return unwanted if self._wins(receipt, gone) else []
+
+    def keeps_key(self) -> bool:
+        """Returns whether the file of the latest `compare` has a key that the map has."""
+        return any(self._wanted(key) and self._store.get(key) for key in self._seeds)
 
     def _wanted(self, key: bytes) -> Seed | None:
         seed = self._seeds.get(key)
@@ -117,7 +140,7 @@ class ManagedPrefix:
         self._store.merge([(self._receipt_key, Entry(SEED_TIME, MAX_ORIGIN - now, value))])
 
     def _apply(self, replaced: Receipt | None) -> None:
-        changed = self._write_keys(until=self._store.issue_timestamp())
+        changed = self._write_keys(self.differing, until=self._store.issue_timestamp())
         self._write_receipt(self._new_receipt(replaced, self._store.issue_timestamp()))
         log.info("applied SEED_FILE", extra={"prefix": self.prefix.decode(), "changed": changed})
 
@@ -126,29 +149,52 @@ class ManagedPrefix:
             return replaced.replaced_by(self._content, now, self._pod)
         return Receipt(self._content.digest, self._content.written_at, now, self._pod)
 
-    def _restore(self, receipt: Receipt) -> None:
+    def _applied_at(self, receipt: Receipt) -> UnixMicros:
+        """Returns the time after which a write is by hand."""
         entry = self._store.get_stored(self._receipt_key)
         # A clock that was ahead repairs the entry's timestamp, but not the time in its value.
-        applied_at = min(receipt.applied_at, entry.stamp if entry else 0)
-        if self._write_keys(max(applied_at, REVISED_SEED_TIME)):
-            self._write_receipt(receipt)
+        return max(min(receipt.applied_at, entry.stamp if entry else 0), REVISED_SEED_TIME)
+
+    def _restore(self, receipt: Receipt) -> None:
+        until = self._applied_at(receipt)
         for key in [*self.differing]:
-            self._replace_expired(key)
+            self._replace_in_place(key, until)
+        if self._write_keys(filterfalse(self._is_renewed, self.differing), until):
+            self._write_receipt(receipt)
 
-    def _replace_expired(self, key: bytes) -> None:
-        """Gives the key the file's value if its write by hand has expired or was evicted, but not after a delete."""
+    def _is_renewed(self, key: bytes) -> bool:
+        """Returns whether a client has changed the TTL of the file's value. That leaves the timestamp as it was."""
+        seed, entry = self._seeds.get(key), self._store.get(key)
+        if not (seed and entry and (entry.value, entry.content_type) == (seed.value, seed.content_type)):
+            return False
+        return has_revision(entry.attributes) or 0 < seed.expires_at < entry.expires_at
+
+    def _replace_in_place(self, key: bytes, applied_at: UnixMicros) -> None:
+        """Gives the key the file's value, with the next timestamp, if its entry has lapsed or has 0.15's spelling."""
         seed, entry = self._wanted(key), self._store.get_stored(key)
-        if not (seed and entry) or self._store.get(key):
+        if not (seed and entry):
             return
-        if 0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable:
-            if self._store.merge([(key, Entry(entry.stamp + 1, DERIVED_ORIGIN, seed.value, seed.attributes))]).refused:
-                self.refused.add(key)
-            else:
-                self.differing.discard(key)
+        if self._is_as_typed(key, entry):
+            stamp = max(entry.stamp, applied_at) + 1
+        elif self._has_lapsed(key, entry):
+            stamp = entry.stamp + 1
+        else:
+            return
+        if self._store.merge([(key, Entry(stamp, RESTORED_ORIGIN, seed.value, seed.attributes))]).refused:
+            self.refused.add(key)
+        elif not self._differs(key):
+            self.differing.discard(key)
 
-    def _write_keys(self, until: UnixMicros) -> int:
-        """Makes the differing keys equal the file, except those written after `until`. Returns how many it changed."""
-        outdated = [key for key in self.differing if self._is_outdated(key, until)]
+    def _has_lapsed(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether the key's value has expired or was evicted. A delete doesn't count."""
+        return not self._store.get(key) and (0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable)
+
+    def _is_as_typed(self, key: bytes, entry: Entry) -> bool:
+        return key in self._content.as_typed and file_fields(entry) == (self._content.as_typed[key], 0, b"")
+
+    def _write_keys(self, keys: Iterable[bytes], until: UnixMicros) -> int:
+        """Makes the keys equal the file, except those written after `until`. Returns how many it changed."""
+        outdated = [key for key in keys if self._is_outdated(key, until)]
         # Deletes come first, because they make room.
         outdated.sort(key=lambda key: self._wanted(key) is not None)
         changed = sum(self._write_key(key, until) for key in outdated)

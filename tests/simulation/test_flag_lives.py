@@ -15,6 +15,7 @@ BATCHES = 2
 def rule_of_0_14(patch):
     patch(Receipt, "is_outdated_by", lambda receipt, content: content.written_at > receipt.written_at)
     patch(Receipt, "rivals_of", lambda receipt, *_: frozenset([receipt.digest]))
+    patch(Receipt, "may_yet_replace", lambda *_: False)
 
 
 def rollback_cuts_no_ancestor(patch, replaced_by=Receipt.replaced_by):
@@ -58,7 +59,7 @@ def test_life_passes_but_not_with_a_planted_fault(plant, seed_of_life, is_genera
 
 @pytest.mark.parametrize(
     ("seed_of_life", "excuse"),
-    [(616, Excuse.SAME_FILE_AT_ONCE), (56, Excuse.FILE_WITHOUT_POD), (43, Excuse.UNSEEN_ROLLBACK)],
+    [(616, Excuse.SAME_FILE_AT_ONCE), (56, Excuse.FILE_WITHOUT_POD), (55, Excuse.UNSEEN_ROLLBACK)],
 )
 def test_manual_names_each_excuse_and_a_life_needs_it(seed_of_life, excuse):
     assert excuse.value in " ".join((ROOT / "docs/internals/mechanisms.md").read_text().split())

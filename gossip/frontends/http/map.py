@@ -23,7 +23,7 @@ from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, input_error, parse_attributes
 from gossip.input.errors import InvalidInput
-from gossip.input.flag_types import explain_boolean, explain_emptied
+from gossip.input.flag_types import explain_emptied
 from gossip.input.json_input import MAX_ITEMS, parse_items, parse_lock_for
 from gossip.input.validation import check_content_type, refuse_marker
 from gossip.keyspace.effect import DELETE, OVERWRITE, READ, SHOWS_VERSION
@@ -33,7 +33,7 @@ from gossip.net.http.response import OCTET_STREAM, HttpError, Response, with_war
 from gossip.net.limits import COALESCE_BYTES, SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
-from gossip.store.entries.entry import DERIVED_ORIGIN, REVISED_SEED_TIME, Condition, Entry, entry_size
+from gossip.store.entries.entry import REVISED_SEED_TIME, UNDATED_ORIGINS, Condition, Entry, entry_size
 from gossip.store.entries.value_types import STRING
 from gossip.store.errors import StoreDraining
 
@@ -240,7 +240,8 @@ def read_value(services: ApiServices, request: Request) -> Response:
         # If-Modified-Since is honoured only if Last-Modified changes with every change of the value (`has_date`). That
         # is not so for a counter, parts of which can expire, or for initial values from SEED_FILE, whose fixed
         # timestamps (at most REVISED_SEED_TIME) stay the same when the file is edited, or for a derived value.
-        has_date = not keyspace.is_counter(key) and entry.stamp > REVISED_SEED_TIME and entry.origin != DERIVED_ORIGIN
+        is_dated = entry.stamp > REVISED_SEED_TIME and entry.origin not in UNDATED_ORIGINS
+        has_date = is_dated and not keyspace.is_counter(key)
         if is_not_modified(headers, entry, has_date):
             return Response(304, headers=entry_headers(entry))
     if entry.value_type is not STRING:
@@ -259,9 +260,7 @@ def write_value(services: ApiServices, request: Request) -> Response:
     key = _path_key(request)
     emptied = "" if request.has_body else explain_emptied(key, services.store.get(key))
     response = _write(services, request, key, parse_query(request.head.query).parameters, content_type)
-    if problem := emptied or explain_boolean(key, request.body):
-        return with_warnings([problem], response)
-    return response
+    return with_warnings([emptied], response) if emptied else response
 
 
 def delete_value(services: ApiServices, request: Request) -> Response:

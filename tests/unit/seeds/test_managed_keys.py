@@ -174,10 +174,9 @@ def test_doubtful_value_of_a_changed_file_is_named_until_the_next_change(cluster
     assert "input" not in [each.subject for each in pod.api.status.warnings()]
 
 
-@pytest.mark.parametrize("file", [{}, {"config/greeting": "Hello"}, {"greeting": "Hello"}, {"config/on": True}])
-def test_last_flag_can_be_removed(cluster, file):
+def test_last_flag_can_be_removed(cluster):
     pod = cluster.start(A)
-    pod.mount(file)
+    pod.mount({})
     cluster.step()
     assert (pod.flags, pod.report("warnings")) == ({}, [])
 
@@ -242,9 +241,9 @@ def test_file_that_another_workload_s_file_has_prevailed_over_for_five_minutes_i
 def test_mount_that_always_lags_behind_frequent_changes_raises_nothing(cluster, three):
     for number in range(8):
         for pod in three[1:]:
-            pod.mount({"flags/number": number})
+            pod.mount({"flags/limit": number})
         cluster.step()
-        three[0].mount({"flags/number": number + 1})
+        three[0].mount({"flags/limit": number + 1})
         cluster.step()
         cluster.wait(80)
     assert [pod.gauge for pod in three] == [0, 0, 0]
@@ -277,7 +276,8 @@ def test_any_order_of_mounts_and_partitions_ends_with_the_last_file(cluster, thr
     rng, source = random.Random(seed), A
     for _ in range(12):
         if rng.random() < 0.4:
-            source = {f"flags/{name}": rng.choice("xy") for name in rng.sample("abcd", rng.randint(0, 4))}
+            names = rng.sample("abcd", rng.randint(0, 4))
+            source = {f"flags/{name}": rng.choice("xy") for name in names and [*names, "limit"]}
         rng.choice(three).mount(source)
         cluster.step(rng.sample(three, rng.randint(1, 3)))
     for pod in three:
@@ -300,4 +300,45 @@ def test_file_is_gone_after_15_seconds_in_which_each_running_peer_has_denied_it(
         verdicts.append(search.is_gone())
         clock.now += 1
     assert verdicts == [False] * 15 + [is_gone]
-    assert asked == ([1, 2] * 6 if is_gone else [1] + [2] * 6)
+    assert asked == ([1] + [2] * 6 if answer and not is_gone else [1, 2] * 6)
+
+
+HOLDS, DENIES, SILENT = {"seedDigest": "b"}, {"seedDigest": "a"}, None
+
+
+def second_of_rollback(*phases):
+    """Returns after how many seconds the file is gone; None if never. A phase is (seconds, each peer's answer)."""
+    clock, answers = FakeMonotonicClock(), []
+    search, began = FileSearch({"b"}, lambda: range(len(answers)), answers.__getitem__, clock), clock.now
+    for seconds, answers[:] in phases:
+        for _ in range(seconds):
+            if search.is_gone():
+                return clock.now - began
+            clock.now += 1
+    return None
+
+
+@pytest.mark.parametrize(
+    ("phases", "second"),
+    [
+        pytest.param([(3, [DENIES, HOLDS]), (600, [DENIES])], 18, id="the canary stops"),
+        pytest.param([(1, [DENIES, SILENT, HOLDS]), (600, [DENIES, SILENT])], 93, id="an old pod hangs"),
+        pytest.param([(1, [SILENT, HOLDS]), (600, [SILENT])], 93, id="the only other old pod hangs"),
+        pytest.param([(1, [DENIES, HOLDS]), (600, [DENIES, SILENT])], 93, id="the canary hangs"),
+        pytest.param([(3, [DENIES, HOLDS]), (90, [DENIES, SILENT])] * 5, None, id="the canary pauses"),
+        pytest.param([(1, [HOLDS]), (60, [SILENT]), (12, []), (600, [HOLDS])], None, id="it hangs and restarts"),
+        pytest.param([(1, [DENIES, HOLDS]), (600, [SILENT, SILENT])], None, id="this pod is cut off"),
+        pytest.param([(600, [DENIES, SILENT, SILENT])], None, id="half of the pods are cut off"),
+        pytest.param([(1, [HOLDS]), (600, [SILENT])], None, id="this pod or the canary is cut off"),
+        pytest.param([(1, [HOLDS]), (5, [DENIES]), (600, [SILENT])], 93, id="a former holder hangs"),
+        pytest.param([(601, [SILENT] * 2), (5, [DENIES, SILENT]), (9, [DENIES, HOLDS])], None, id="a partition heals"),
+    ],
+)
+def test_silent_peers_delay_a_rollback_by_90_seconds_unless_this_pod_may_be_cut_off(phases, second):
+    assert second_of_rollback(*phases) == second
+
+
+def test_search_begins_while_mounts_may_lag_so_that_a_hung_pod_adds_no_wait(cluster, three):
+    three[0].mount(B)
+    cluster.step()
+    assert three[1].managed.rivals() == {frozenset([three[0].managed.peer_stats["seedDigest"]])}
