@@ -20,6 +20,7 @@ from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
+from gossip.keyspace.needed_acks import AWAITED_KINDS, WriteKind
 from gossip.node import open_node
 from gossip.observability.near_limit import Limit
 from gossip.store.keys.sessions import SESSION_KEYS
@@ -34,9 +35,9 @@ _MARKED_TABLE = re.compile(r"^(<!-- generated: (.+) -->\n)(?:\|.*\n)*", re.MULTI
 _SETTING = re.compile(rf"(?<![`\w])({'|'.join(setting.name for setting in SETTINGS)})(?![`\w])")
 
 _OPTIONS = {b"SET": "NX XX GET KEEPTTL", b"GETEX": "PERSIST EXAT PXAT", b"EXPIRE": "NX XX GT LT"}
+"""The options that may make a Redis command atomic."""
 _OPTIONS[b"PEXPIRE"] = _OPTIONS[b"EXPIRE"]
 _COMPARISONS = "with `IFEQ` or `IFNE`, always"
-"""The options that may make a Redis command atomic."""
 
 
 def settings() -> Iterator[tuple[str, Table]]:
@@ -114,13 +115,22 @@ def _when_atomic(name: bytes) -> str:
         return f"if writes wait; {_COMPARISONS}"
     if effect is ATOMIC or spec.label in RUNS_SCRIPT:
         return "always"
+    if_writes_wait = "if writes wait, unless it only extends a TTL" if spec.new_expiry else "if writes wait"
     if effect >= INCREMENT:
-        return "if writes wait"
+        return if_writes_wait
     if name == b"MSET":  # the executor decides this, by the number of keys
         return f"with 2 to {MAX_SHORT_WRITES} keys, if writes wait"
     options = [word for word in _OPTIONS.get(name, "").split() if spec.effect([*args, word.encode()]) >= INCREMENT]
-    when = f"with {_as_code(options)}, if writes wait" if options else "no"
+    when = f"with {_as_code(options)}, {if_writes_wait}" if options else "no"
     return f"{when}; {_COMPARISONS}" if name == b"SET" else when
+
+
+def awaited_writes() -> Table:
+    """Returns whether the reply to each kind of write waits for acks, by the client's protocol and wait setting."""
+    table: Table = [("the write is", *(writer.value for writer in AWAITED_KINDS))]
+    for kind in WriteKind:
+        table.append((kind.value, *("waits" if kind in kinds else "at once" for kinds in AWAITED_KINDS.values())))
+    return table
 
 
 def refused_commands() -> Table:
@@ -141,6 +151,7 @@ def tables() -> dict[str, Table]:
         "limits that warn": [("`limit`", "what is near its limit", "what to do"), *near],
         "shared settings": [("setting", "if two nodes differ"), *SHARED_SETTINGS.items()],
         "session keys": [("sessions of", "the key"), *((row.frameworks, row.rule) for row in SESSION_KEYS)],
+        "awaited writes": awaited_writes(),
         "routes": routes(),
         "metrics": metrics(),
         "Redis commands": redis_commands(),

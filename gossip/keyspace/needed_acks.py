@@ -13,17 +13,17 @@ A *renewal* only extends a TTL that has long to run (`gossip.store.retention.ttl
 """
 
 from collections.abc import Mapping
-from enum import Enum, auto
+from enum import Enum
 
 from gossip.sync.push.wait_setting import ALL, MAJORITY, NO_WAIT, WaitSetting
 
 
 class WriteKind(Enum):
-    """What a write has done. The value describes it in the manual."""
+    """What a write has done. The values of this enum and of `Writer` are the labels of the manual's table."""
 
-    FILL = "a plain `SET` of a missing [cache key](../use/sessions-and-cache.md)"
+    FILL = "a *fill*: a plain write of one missing key under `CACHE_PREFIXES`"
     RENEWAL = "a [renewal](#renewals)"
-    CHANGE = "any other write or delete"
+    CHANGE = "any other change"
 
 
 # Looking a member up in its enum is too slow for the fast paths.
@@ -33,10 +33,10 @@ FILL, RENEWAL, CHANGE = WriteKind
 class Writer(Enum):
     """A client's protocol and wait setting, as far as they decide which of its writes wait."""
 
-    PORT_WITH_ALL = auto()
-    PORT_WITH_MAJORITY = auto()
-    PORT_WITH_NUMBER = auto()
-    HTTP = auto()
+    PORT_WITH_ALL = "Redis or memcached with `all`"
+    PORT_WITH_MAJORITY = "with `majority`"
+    PORT_WITH_NUMBER = "with a number"
+    HTTP = "HTTP with `wait=`"
     """A request with `wait=`, which asks for the acks of this very write."""
 
 
