@@ -163,25 +163,28 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
     # The ways to `_run_and_reply`
 
     def _run_fast_path(self, packet: bytes) -> bool:
-        """Runs a packet that is exactly one GET or SET, as most are. Returns False, and does nothing, for any other.
+        """Runs a packet that is one command on one key, as most are. Returns False, and does nothing, for any other.
 
-        Skips the incremental parser, the dispatcher, and the flow control that one command on an idle connection does
-        not need. The handler, and the reply's errors, acks, metrics and logs, are those of the general path.
+        Skips the incremental parser, and the flow control that one command on an idle connection does not need. GET and
+        SET also skip the dispatcher. The handler, and the reply's errors, acks, metrics and logs, are those of
+        the general path.
         """
         command = self._match_fast_path(packet) if self._login.is_valid() else None
         if command is None or self._memory.total > self._memory.tight_bytes:
             return False
-        try:
-            self._executor.await_access(READ)
-        except NeedsThread:
-            return False
         label, handler, args, key = command
         self._call = Call(time.monotonic(), label, (key,))
-        self._run_and_reply(handler, *args)
+        try:
+            self._executor.await_access(READ)
+            self._run_and_reply(handler, *args)
+        except NeedsThread:
+            self._account.release_share()
+            return False
+        self._pipeline.on_input_processed()
         if self._output.new_bytes > COALESCE_BYTES:
             self._states.on_commands(Event.WORK)
             self._flow.send()  # counts the reply before the next client is served
-        elif self._replies.held:
+        elif self._replies.held or self._pipeline.unanswered:
             self._states.on_commands(Event.WORK)
         return True
 

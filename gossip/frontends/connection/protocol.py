@@ -11,7 +11,7 @@ from gossip.store.errors import WriteRefused
 
 Reply = TypeVar("Reply")
 
-FastCommand = tuple[str, Callable[..., Reply], Sequence[object], bytes]
+FastCommand = tuple[str, Callable[..., Reply | Pending[Reply]], Sequence[object], bytes]
 """A command for the fast path: its label for metrics, its handler, the handler's arguments, and its key."""
 
 NO_MAJORITY = "the write is stored in this pod, but a majority of the pods has not acknowledged it; it may be lost"
@@ -68,10 +68,10 @@ class CommandProtocol(ABC, Generic[Request, Reply]):
 
     @abstractmethod
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
-        """Returns the command in a packet that is exactly one GET or SET of a key; otherwise None.
+        """Returns the command in a packet that is exactly one command on one key; otherwise None.
 
-        The command then skips `_dispatch`, so it may need only the checks of `_run_fast_path`: the client is logged in,
-        and the executor allows a read.
+        A handler other than `_dispatch` may need only the checks of `_run_fast_path`: the client is logged in, and the
+        executor allows a read.
         """
 
     def _session_bytes(self) -> int:

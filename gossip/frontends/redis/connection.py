@@ -24,11 +24,11 @@ from gossip.frontends.redis.commands import strings
 from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.oversized import discard_outdated
-from gossip.frontends.redis.commands.spec import Args, CommandSpec, InTransaction
+from gossip.frontends.redis.commands.spec import FIRST_ARG, Args, CommandSpec, InTransaction
 from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED, is_probe
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
-from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_set
+from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_one
 from gossip.frontends.redis.resp.replies import (
     OK,
     AtomicFailure,
@@ -59,7 +59,7 @@ _BATCHES_PER_TURN = 16
 
 _ENCODED_OK = (b"+OK\r\n",)
 _TTL_OPTIONS = frozenset((b"EX", b"PX", b"ex", b"px"))
-"""The only options of a SET on the fast path. Others, such as NX, may need a reservation at all nodes."""
+"""The only options of a SET that skips the dispatcher. Others, such as NX, may need a reservation at all nodes."""
 _COMMANDS_BY_SPELLING = {spelling: spec for name, spec in COMMANDS.items() for spelling in (name, name.lower())}
 """Command specs by upper-case and by lower-case name, so that common spellings need no call of `upper`."""
 
@@ -119,18 +119,18 @@ class RedisConnection(CommandConnection[Request, Reply]):
         database = self._session.database
         if key := parse_get(packet):
             return "get", strings.get, (database, key), key
-        handler: Callable[..., Reply]
-        args: Sequence[object]
-        match parse_set(packet):
-            case [name, ttl, value]:
-                label, handler, args = "setex", strings.setex, (database, name, ttl, value)
-            case [name, value]:
-                label, handler, args = "set", strings.set_, (database, name, value)
-            case [name, value, unit, ttl] if ttl and unit in _TTL_OPTIONS:
-                label, handler, args = "set", strings.setex, (database, name, ttl, value, unit.upper(), "set")
-            case _:
-                return None
-        return label, handler, args, name
+        request = parse_one(packet)
+        command = request and _COMMANDS_BY_SPELLING.get(request[0])
+        if not (request and command and command.is_on_database and command.keys is FIRST_ARG and len(request) > 1):
+            return None
+        match command.label, request[1:]:
+            case "setex", [name, ttl, value]:
+                return "setex", strings.setex, (database, name, ttl, value), name
+            case "set", [name, value]:
+                return "set", strings.set_, (database, name, value), name
+            case "set", [name, value, unit, ttl] if ttl and unit in _TTL_OPTIONS:
+                return "set", strings.setex, (database, name, ttl, value, unit.upper(), "set"), name
+        return command.label, self._dispatch, (request,), request[1]
 
     def _look_up(self, request: Request) -> tuple[CommandSpec, Args]:
         """Looks up a request's command, and checks authentication, size, argument count and subscriber mode.

@@ -24,7 +24,7 @@ from gossip.sync.wire.delta import MIN_BASE_BYTES, unchanged_delta
 from gossip.sync.wire.messages import SMALL_REBUILT_BYTES, DeltaCommit, EntryDelta, Message
 from gossip.threads import seconds_until
 
-DELAY_SECONDS = 0.2
+DELAY_SECONDS = 0.23
 """Seconds for which renewals gather. The peers should have them within a quarter of a second."""
 
 RETRY_SECONDS = 1.0

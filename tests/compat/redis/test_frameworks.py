@@ -2,6 +2,7 @@
 
 import asyncio
 import select
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -29,9 +30,12 @@ from tests.compat.applications import (
 from tests.compat.django_suite import run_django_tests
 from tests.compat.redis.applications import application, settings
 from tests.packaging.docs.recipes import Application
+from tests.support.cluster import cluster
+from tests.support.freezing import freeze
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program
+from tests.support.resp import connected
 
 WITH_SESSIONS = ["Django", "Flask", "Express", "PHP"]
 
@@ -60,6 +64,20 @@ def test_requests_wait_for_a_killed_sidecar(pods: Pods, packages: Path, framewor
     with ExitStack() as stack:
         urls = [stack.enter_context(application(framework, node, packages)) for node in pods.nodes]
         assert_crash_goes_unnoticed(pods, urls)
+
+
+@pytest.mark.parametrize("framework", ["Flask", "Express", "PHP"])
+def test_page_view_renews_the_session_without_waiting_for_the_other_pod(packages: Path, framework: str) -> None:
+    with cluster([["--redis-port=0"]] * 2) as (node, peer), application(framework, node, packages) as url:
+        cookies = log_in(url, "ann")
+        with connected(node.redis_port) as here, connected(peer.redis_port) as there:
+            (key,) = here.ask("KEYS", "*")
+            expiry = here.ask("PEXPIRETIME", key)
+            freeze(peer)
+            wait_until(lambda: user(url, cookies) == "ann" and here.ask("PEXPIRETIME", key) > expiry)
+            assert node.stats()["nUnackedWrites"] == "0"
+            peer.process.send_signal(signal.SIGCONT)
+            wait_until(lambda: there.ask("PEXPIRETIME", key) > expiry)
 
 
 CACHE_PAGES = """

@@ -31,8 +31,6 @@ _MAX_UNAUTHENTICATED_BYTES = 16 * 1024
 
 _GET = re.compile(rb"\*2\r\n\$3\r\n(?:GET|get)\r\n\$([0-9]{1,3})\r\n([^\r]{1,999})\r\n").fullmatch
 """Matches a whole GET command, and captures the key's declared length and the key."""
-_SET = re.compile(rb"\*[35]\r\n\$3\r\n(?:SET|set)\r\n|\*4\r\n\$5\r\n(?:SETEX|setex)\r\n").match
-"""Matches the beginning of a SETEX, or of a SET with a key, a value and optionally two more arguments."""
 _TLS_HANDSHAKE = 0x16
 """The first byte that a TLS client sends."""
 _MAX_SPLIT_LINES = 2000
@@ -70,14 +68,14 @@ def parse_get(packet: bytes) -> bytes | None:
     return None
 
 
-def parse_set(packet: bytes) -> list[bytes] | None:
-    """Returns the arguments if a packet is exactly one SET or SETEX with no CRLF in an argument; otherwise None."""
-    if not _SET(packet):
+def parse_one(packet: bytes) -> list[bytes] | None:
+    """Returns the name and arguments if a packet is exactly one short command without CRLF in an argument, or None."""
+    count = _LINE_COUNTS.get(packet[:2], 0)
+    *lines, rest = packet.split(b"\r\n", count)
+    if rest or len(lines) != count or not count or len(lines[0]) != 2:
         return None
-    *lines, rest = packet.split(b"\r\n")
-    headers, args = lines[3::2], lines[4::2]  # the first three lines are the array header and the command's name
-    is_one_command = not rest and len(lines) == _LINE_COUNTS[lines[0]]
-    return args if is_one_command and headers == [*map(bulk_header, map(len, args))] else None
+    words = lines[2::2]
+    return words if lines[1::2] == [*map(bulk_header, map(len, words))] else None
 
 
 class RedisParser(Parser[Request]):

@@ -73,7 +73,7 @@ def test_write_of_several_keys_does_not_wait_for_the_bootstrap() -> None:
     assert replies == b"+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n"
 
 
-def test_conditional_set_does_not_take_the_fast_path() -> None:
+def test_conditional_set_does_not_skip_the_dispatcher() -> None:
     cluster = Cluster(3)
     with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
         for _ in range(3):
