@@ -71,7 +71,7 @@ def test_page_view_renews_the_session_without_waiting_for_the_other_pod(packages
     with cluster([["--redis-port=0"]] * 2) as (node, peer), application(framework, node, packages) as url:
         cookies = log_in(url, "ann")
         with connected(node.redis_port) as here, connected(peer.redis_port) as there:
-            (key,) = here.ask("KEYS", "*")
+            (key,) = [key for key in here.ask("KEYS", "*") if b"ann" in here.ask("GET", key)]
             expiry = here.ask("PEXPIRETIME", key)
             freeze(peer)
             wait_until(lambda: user(url, cookies) == "ann" and here.ask("PEXPIRETIME", key) > expiry)

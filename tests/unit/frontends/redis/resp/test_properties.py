@@ -32,7 +32,11 @@ def test_only_one_whole_command_is_parsed_as_one(words: list[bytes], cut: int, a
     assert parse_one(packet) == (words if is_one else None)
 
 
-ON_ONE_KEY = ["\nGET k", " SET k 1", " SET k 1 EX 600", " SET k 2 NX", " SETEX k 900 1", " INCR k", " EXPIRE k 700", " EXPIRE k 0", " EXPIRE k x", " TTL k", "\nPERSIST k", " GETDEL k", " HSET k f 1", " HMGET k f g", " HGETALL k", " HGET k", " SADD k m", " TYPE k"]
+ON_ONE_KEY = [
+    *("GET k", "SET k 1", "SET k 1 EX 600", "SET k 2 NX", "SETEX k 900 1", "INCR k", "GETDEL k", "TYPE k"),
+    *("EXPIRE k 700", "EXPIRE k 0", "EXPIRE k x", "TTL k", "PERSIST k"),
+    *("HSET k f 1", "HMGET k f g", "HGETALL k", "HGET k", "SADD k m"),
+]
 
 
 @given(st.lists(st.sampled_from(ON_ONE_KEY).map(str.split), min_size=1, max_size=12))
