@@ -48,7 +48,6 @@ from gossip.clock import MonotonicSeconds
 from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.store.store import Store
-from gossip.sync.blind_deletes import BlindDeletes
 from gossip.sync.peers.membership import Membership
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
@@ -124,7 +123,6 @@ class Scheduler:
         peers: Membership,
         protocol: PeerProtocol,
         renewals: Renewals,
-        blind_deletes: BlindDeletes,
         environment: Environment,
     ) -> None:
         """Assembles the parts of this package."""
@@ -133,9 +131,7 @@ class Scheduler:
         participant = Participant(
             store, reservations, turns, protocol, renewals, environment.mutex, self.on_release, environment.consents
         )
-        self.node = node = LocalNode(
-            store, peers, reservations, turns, participant, blind_deletes, environment.isolate, now, rng
-        )
+        self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
         self.folder = Folder(store, peers, self.submit, now, rng)
         self._protocol = protocol
         self._renewals = renewals
@@ -401,9 +397,7 @@ class Scheduler:
                 for start in range(0, len(deletes.remaining), MAX_BATCH_KEYS):
                     keys = deletes.remaining[start : start + MAX_BATCH_KEYS]
                     with self.node.isolate(keys):
-                        stamp = self.node.store.issue_timestamp()
                         self.node.store.delete(keys)
-                        self.node.blind_deletes.write(keys, stamp)
         finally:
             self._deleted_locally.append(deletes.job)
             self._environment.wake()

@@ -21,7 +21,7 @@ class KeyspaceLayer:
     def __init__(self, context: Context, store: Store, sync: SyncLayer) -> None:
         settings, locks = context.settings, KeyLocks(store.read_mutex)
         self._reads = reads = sync.bootstrap.reads
-        self.replica = ReplicaKeyspace(store, reads, sync.blind_deletes, locks)
+        self.replica = ReplicaKeyspace(store, reads, locks)
         self.atomic = AtomicCommands(store, locks, sync, context.metrics, context.rng)
         self.executor = executor = Executor(self.replica, self.atomic, reads, sync.peers, settings.atomic_counters)
         self.new_write_record = partial(

@@ -16,6 +16,7 @@ Invariants:
 import random
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
@@ -25,6 +26,7 @@ from gossip.store.entries.entry import DERIVED_ORIGIN, Condition, Entry, has_val
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
+from gossip.store.retention.blind_deletes import Situation
 from gossip.store.retention.ttl import renews
 from gossip.store.store import Store
 
@@ -100,7 +102,7 @@ class Draft:
         self.only_deleted_keys: dict[bytes, None] = {}
         """The keys that the current command has deleted, and has not used in any other way."""
         self._absent_deletes: list[bytes] = []
-        """The keys that the commands have deleted while they had no value, and that may need a blind tombstone."""
+        """The keys that the commands have deleted while they had no value. They get blind deletes."""
         self._earlier_absent_deletes = 0
         """How many of `_absent_deletes` are from before the current command."""
         self._droppable_keys: set[bytes] = set()
@@ -109,7 +111,7 @@ class Draft:
         self._read_keys = 0
         """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
-        """Whether the current command has changed any key."""
+        """Whether the current command has changed any key, or will leave a blind tombstone."""
         self.command_work: Work = 0
         """The work that the current command has announced with `add_work`."""
         self.shown_time: UnixMicros = 0
@@ -217,7 +219,7 @@ class Draft:
         self._set(key, _Key(None, False, self._keys[key].written_at, (None, b""), is_dropped=True))
 
     def delete(self, key: bytes, may_be_blind: bool = True) -> bool:
-        """Deletes the key. Returns whether it had a value. If not, and it `may_be_blind`, see `absent_deletes`."""
+        """Deletes the key. Returns whether it had a value. If not, and it `may_be_blind`, it gets a blind delete."""
         is_only_use = key not in self._before or key in self.only_deleted_keys
         if key in self._keys:
             state = self._use(key)
@@ -232,7 +234,13 @@ class Draft:
             self.only_deleted_keys[key] = None
         if may_be_blind and not had_value:
             self._absent_deletes.append(key)
+            self.command_has_written |= self._situation.needs_tombstones
         return had_value
+
+    @cached_property
+    def _situation(self) -> Situation:
+        """Asked once, so that `apply` writes the blind tombstones that `command_has_written` has announced."""
+        return self._store.blind_deletes.situation()
 
     def _overwrite(self, key: bytes, state: _Key, entry: Entry | None) -> None:
         if entry and has_value(entry, self._now):
@@ -390,12 +398,10 @@ class Draft:
 
     @property
     def has_writes(self) -> bool:
-        """Whether any command has changed any key."""
+        """Whether any command has changed any key, or will leave a blind tombstone."""
+        if self._absent_deletes and self._situation.needs_tombstones:
+            return True
         return any(state.is_changed for state in self._keys.values())
-
-    def absent_deletes(self) -> list[bytes]:
-        """Returns the keys that were deleted while they had no value, and not written since. `apply` ignores them."""
-        return [key for key in self._absent_deletes if key in self._keys and not self._keys[key].item]
 
     @property
     def is_outdated(self) -> bool:
@@ -407,6 +413,8 @@ class Draft:
 
     def apply(self) -> list[bytes]:
         """Stores the changes, and returns the keys for the caller to replicate. Raises StoreFull or StoreDraining."""
+        if not self.has_writes:
+            return self._delete_blindly()
         items: dict[bytes, _Item] = {}
         folds: dict[bytes, _Item] = {}
         dropped: dict[bytes, _Item] = {}
@@ -420,12 +428,18 @@ class Draft:
                 self._store.write_at(self.stamp, DERIVED_ORIGIN, folds)
             if dropped:
                 self._store.drop_writes(dropped)
+            blind = dict.fromkeys(self._delete_blindly())  # before the increments, which may follow the deletes
             for key, state in replayed.items():
                 # A push would show the peers some of the changes before the others.
                 entry_keys = [self._store.counters.own_shard_key(key), *self._store.counters.entry_keys(key)]
                 with self._store.outbox.withholding(entry_keys):
                     self._replay(key, state)
-        return [*(items | folds | dropped | replayed)]
+        return [*(items | folds | dropped | blind | replayed)]
+
+    def _delete_blindly(self) -> list[bytes]:
+        """Deletes the keys that had no value, unless they were written since. Returns those that got a tombstone."""
+        keys = {key: None for key in self._absent_deletes if key in self._keys and not self._keys[key].item}
+        return self._store.delete_absent_at(self.stamp, keys, self._situation) if keys else []
 
     def _sizes(self) -> dict[bytes, int]:
         """Returns the sizes for `Capacity.checked_once`: of the written values, the deleted values, and the new shards.

@@ -1,4 +1,4 @@
-"""The rules that TTLs, eviction, counters, listings and watchers add to the plain map (`hooks.py`).
+"""The rules that TTLs, eviction, counters, blind deletes, listings and watchers add to the plain map (`hooks.py`).
 
 The hooks of a change, of a merge and of a diff each stand in the order in which they run, and so do their steps.
 
@@ -39,6 +39,7 @@ from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.maintenance.gc_freeze import GcFreezer
 from gossip.store.maintenance.passes import Maintenance
 from gossip.store.merkle import ROOT
+from gossip.store.retention.blind_deletes import BlindDeletes
 from gossip.store.retention.capacity import grows_only_by_escapes
 from gossip.store.retention.census import CacheCensus
 from gossip.store.retention.eviction import LruEvictor
@@ -73,6 +74,7 @@ class FeatureHooks(Hooks):
         extension: ExtensionSlot,
         maintenance: Maintenance,
         clock_repair: ClockRepair,
+        blind_deletes: BlindDeletes,
     ) -> None:
         """`census` is None if the store has no cache prefixes."""
         self._table = table
@@ -89,6 +91,7 @@ class FeatureHooks(Hooks):
         self._extension = extension
         self._maintenance = maintenance
         self._clock_repair = clock_repair
+        self._blind_deletes = blind_deletes
         self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
         self._gc_freezer = GcFreezer(table)
         self._listeners: list[ChangeListener] = []
@@ -176,9 +179,10 @@ class FeatureHooks(Hooks):
             return 0
         return -1 if self._tombstones.is_watermark_key(key) else 1
 
-    def before_batch(self) -> None:
+    def before_batch(self, items: Items, changed: list[bytes]) -> None:
         # A peer's entry may start a new time window for a rate limit, and the buffered hits belong to the old window.
         self._counters.flush()
+        self._blind_deletes.screen(items, changed)
 
     def prepare(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
         table, is_internal = self._table, key[0] == INTERNAL

@@ -39,8 +39,8 @@ class Hooks:
         """Returns the entries to merge first, and the batches to merge under `read_mutex`. Needs no lock."""
         return items, []
 
-    def before_batch(self) -> None:
-        """Stores the local changes that the table lacks so far."""
+    def before_batch(self, items: Items, changed: list[bytes]) -> None:
+        """Stores the local changes that the table lacks so far, and that a peer's `items` must compete with."""
 
     def prepare(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
         """Returns a peer's entry as it competes with the stored one; None to ignore it. May change the stored one.

@@ -109,7 +109,7 @@ class Merger:
 
     def _merge_batch(self, items: Items, result: MergeResult) -> None:
         table, hooks = self._table, self._table.hooks
-        hooks.before_batch()
+        hooks.before_batch(items, result.changed)
         now = table.clock.wall()
         for key, sent in items:
             entry = hooks.prepare(key, sent, now, result.changed)

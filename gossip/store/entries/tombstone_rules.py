@@ -109,7 +109,7 @@ def encode_deleted(old: Entry | None, expiry: UnixMicros) -> bytes:
 
 
 def encode_blind(old: Entry | None, is_permanent: bool) -> bytes:
-    """Returns the attributes for a blind tombstone (`gossip.sync.blind_deletes`) that replaces `old`.
+    """Returns the attributes for a blind tombstone (`gossip.store.retention.blind_deletes`) that replaces `old`.
 
     It has no shadowed expiry, because the values that it may hide are unknown.
     """

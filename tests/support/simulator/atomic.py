@@ -172,7 +172,7 @@ class Node:
             on_group=lambda: None,
         )
         self._scheduler = scheduler = Scheduler(
-            self.store, sync.peers, sync.protocol, sync.replicator.renewals, sync.blind_deletes, environment
+            self.store, sync.peers, sync.protocol, sync.replicator.renewals, environment
         )
         self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
         self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)

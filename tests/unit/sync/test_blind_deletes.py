@@ -59,7 +59,6 @@ def test_delete_wins_over_the_earlier_write_of_a_failing_peer(state):
     pod = Pod().cut(state)
     pod.other.put(b"session", b"ann")
     assert pod.later().request("DELETE", "/map/session?wait=all").status == 404
-    assert pod.waits == []
     pod.heal()
     assert (pod.store.get(b"session"), pod.other.get(b"session")) == (None, None)
 

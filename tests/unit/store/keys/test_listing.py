@@ -174,7 +174,7 @@ def test_counts_and_listings_agree_with_reads(seed: int) -> None:
             case 9:
                 exchange_between(*stores)
         wall.now += rng.choice([1_000, 1_000, MICROS // 2])
-        keyspace = ReplicaKeyspace(store, reads=None, blind_deletes=None)
+        keyspace = ReplicaKeyspace(store, reads=None)
         for database, keys in names.items():
             assert keyspace.count_keys(database) == sum(store.get(key) is not None for key in keys)
         assert sorted(keyspace.all_keys()) == sorted(key for keys in names.values() for key in keys if store.get(key))
