@@ -100,7 +100,7 @@ ERRORS = {
     422: "A key, a parameter, a header or the JSON is missing or wrong.",
     429: "The rate limit is reached.",
     503: "The node is starting, stopping or overloaded, or it can't reserve the keys of a conditional write.",
-    504: "Too few peers have acked a conditional write in time. It may or may not last.",
+    504: "Too few peers have acked a conditional write, or a delete of absent keys, in time. It may or may not last.",
     507: "The map is full. You can still overwrite values with shorter ones.",
 }
 _COMMON_ERRORS = (401, 403, 421, 503)

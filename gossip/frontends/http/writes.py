@@ -1,7 +1,8 @@
 """The parts that all HTTP writes share: size limits, the TTL, the wait for acks, and the errors of the store.
 
 - One winner: with `wait=all` or `wait=majority`, a write that depends on the old value runs as an atomic command.
-- No false win: a conditional write whose outcome is unknown gets 504, because clients take 202 for success.
+- No false win: a conditional write whose outcome is unknown gets 504, because clients take 202 for success. For
+  the same reason, an unacked delete of absent keys keeps its 404, or gets 504 with `wait=majority`.
 """
 
 import math
@@ -195,21 +196,24 @@ class Write:
 
     def _finish_plain(self, response: Response, is_bulk: bool, after_wait: _Change) -> Response:
         if acks := self._executor.await_acks(is_bulk):
-            return after_wait(_with_acks(response, acks))
-        return _with_acks(response, NO_ACKS_NEEDED) if self.waits else response
+            return after_wait(self._with_acks(response, acks))
+        return self._with_acks(response, NO_ACKS_NEEDED) if self.waits else response
 
     def _finish_job(self, outcome: Pending[Response], after_plain_wait: _Change) -> Response:
         outcome.start()
         try:
-            response = _with_acks(outcome.result(), outcome.acks)
+            response = self._with_acks(outcome.result(), outcome.acks)
         except WriteRefused as error:
             return report_refusal(self._services, error).response
         return response if outcome.has_reserved else after_plain_wait(response)
 
-
-def _with_acks(response: Response, acks: Acks) -> Response:
-    """Returns a write's response with the number of acks in a header, and with status 202 if they are too few."""
-    if response.status == ABSENT.status:
-        return response
-    headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
-    return Response(response.status if acks.is_enough else 202, response.body, response.content_type, headers)
+    def _with_acks(self, response: Response, acks: Acks) -> Response:
+        """Returns a write's response with the number of acks in a header, and with status 202 if they are too few."""
+        is_absent = response.status == ABSENT.status
+        if is_absent and acks.is_enough:
+            return response
+        if is_absent and self._executor.fails_without_acks:
+            return report_refusal(self._services, Unconfirmed()).response
+        status = response.status if acks.is_enough or is_absent else 202
+        headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
+        return Response(status, response.body, response.content_type, headers)

@@ -120,6 +120,8 @@ class BlindDeletes:
         self.situation: Callable[[], Situation] = lambda: HEALTHY
         """Returns the node's situation. Call it without the lock, because it may ask the membership."""
         self._sessions, self._others = self._shares = _Share(), _Share()
+        self.latest_plain: UnixMicros = 0
+        """The timestamp of the latest `add_now`. Pushes tell it to the peers, whose next writes must win over it."""
         self._ticks = 0
         self._fault_began: UnixMicros = 0
         """The node's latest timestamp when it last needed no blind tombstones."""
@@ -129,6 +131,11 @@ class BlindDeletes:
         self.situation = situation
 
     # Deletes
+
+    def add_now(self, keys: Iterable[bytes], situation: Situation) -> None:
+        """Takes the plain deletes of keys that have no value."""
+        self.latest_plain = self._table.clock.issue()
+        self.add(keys, self.latest_plain, situation)
 
     def add(self, keys: Iterable[bytes], stamp: UnixMicros, situation: Situation) -> list[bytes]:
         """Takes the deletes of keys that had no value at the time `stamp`. Returns the keys that got a tombstone."""

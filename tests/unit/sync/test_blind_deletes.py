@@ -1,9 +1,13 @@
-"""When the delete of an absent key leaves a tombstone, what that spares, and how many there can be."""
+"""When the delete of an absent key is remembered or leaves a tombstone, what that spares, and how many there can be."""
+
+import tracemalloc
 
 import pytest
 
 from gossip.clock import MICROS
+from gossip.observability import near_limit
 from gossip.parsing.address import Address
+from gossip.store.draft import Draft
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from gossip.sync.peers.membership import VANISHED_SECONDS
@@ -43,6 +47,18 @@ class Pod(Api):
     def later(self):
         self.wall.now += MICROS
         return self
+
+    def pass_seconds(self, seconds):
+        for _ in range(seconds):
+            self.later().sync.blind_deletes.tick()
+
+    def receive(self):
+        """Merges all entries of `other`, as from pushes."""
+        self.store.merge([*self.other.items()])
+
+    def value_of(self, key):
+        response = self.get(f"/map/{key}")
+        return b"".join(response.body) if response.status == 200 else None
 
     def tombstones_of(self, *keys):
         """Deletes absent keys, and returns how many have a tombstone then."""
@@ -104,6 +120,7 @@ def test_second_delete_wins_over_a_write_that_followed_the_first():
     assert pod.other.get(b"a") is None
 
 
+@pytest.mark.parametrize("is_cut", [False, True], ids=["remembered", "known fault"])
 @pytest.mark.parametrize("ttl", [0, 60])
 @pytest.mark.parametrize(
     ("steps", "total"),
@@ -116,8 +133,8 @@ def test_second_delete_wins_over_a_write_that_followed_the_first():
         ("delete there delete", None),
     ],
 )
-def test_increments_that_follow_the_delete_count(steps, total, ttl):
-    pod = Pod().cut()
+def test_increments_that_follow_the_delete_count(steps, total, ttl, is_cut):
+    pod = Pod().cut() if is_cut else Pod()
     attributes = encode_attributes(pod.wall.now + ttl * MICROS) if ttl else b""
     acts = {
         "there": lambda: pod.other.counters.add(b"hits", 10, attributes),
@@ -133,8 +150,9 @@ def test_increments_that_follow_the_delete_count(steps, total, ttl):
     assert (pod.store.get(b"hits") is None) == bool(ttl or not total)
 
 
-def test_watchers_see_the_delete_only_where_the_key_had_a_value():
-    pod = Pod().cut()
+@pytest.mark.parametrize("is_cut", [False, True], ids=["remembered", "known fault"])
+def test_watchers_see_the_delete_only_where_the_key_had_a_value(is_cut):
+    pod = Pod().cut() if is_cut else Pod()
     pod.other.put(b"session", b"ann")
     pod.other.counters.add(b"hits", 10, b"")
     shard = pod.other.counters.own_shard_key(b"hits")
@@ -184,3 +202,172 @@ def test_node_that_is_copying_the_map_deletes_more_than_the_share():
     api, keys = Api(peers=[A], limits=SMALL), numbered(5000)
     assert api.keyspace.delete(keys) == 5000
     assert all(map(api.store.get_stored, keys))
+
+
+def test_invalidations_of_a_cache_leave_room_for_log_outs():
+    pod = Pod(limits=SMALL).cut()
+    pod.other.put(b"session:ann", b"ann")
+    assert pod.later().tombstones_of(*numbered(3000, b"views.decorators.cache.cache_page")) == 512
+    assert pod.tombstones_of(b"session:ann", *numbered(3000, b"session:")) == 512
+    pod.pass_seconds(60)
+    pod.heal()
+    assert (pod.value_of("session:ann"), pod.other.get(b"session:ann")) == (None, None)
+
+
+# Remembered deletes
+
+
+@pytest.mark.parametrize(("seconds", "value"), [(0, None), (10, None), (11, b"ann")])
+def test_delete_wins_over_an_older_value_for_ten_seconds(seconds, value):
+    pod = Pod()
+    pod.other.put(b"session", b"ann")
+    assert pod.later().delete("/map/session").status == 404
+    pod.pass_seconds(seconds)
+    pod.receive()
+    assert pod.value_of("session") == value
+    pod.heal()
+    assert ((entry := pod.other.get(b"session")) and entry.value) == value
+
+
+def test_ordinary_miss_leaves_no_tombstone_and_a_later_write_wins():
+    pod = Pod()
+    assert pod.tombstones_of(b"never", b"later") == 0
+    pod.later().other.put(b"later", b"new")
+    pod.receive()
+    pod.pass_seconds(11)
+    pod.cut().pass_seconds(1)
+    assert (pod.value_of("later"), pod.store.tombstones.count) == (b"new", 0)
+
+
+@pytest.mark.parametrize("reason", ["older value", "fault"])
+def test_late_tombstone_spares_a_write_that_followed_the_delete(reason):
+    pod, third = Pod(), make_store(3)
+    third.put(b"k", b"old")
+    pod.later().tombstones_of(b"k")
+    pod.later().other.put(b"k", b"new")
+    if reason == "fault":
+        pod.cut().pass_seconds(1)
+    pod.later().store.merge(third.items())
+    assert pod.value_of("k") is None
+    pod.heal()
+    assert pod.value_of("k") == b"new"
+
+
+def test_renewal_after_the_delete_does_not_save_an_older_value():
+    pod = Pod()
+    pod.other.put(b"zero", b"0")  # looks like a counter's anchor once it has a revision
+    pod.later().tombstones_of(b"zero")
+    pod.later().other.set_expiry(b"zero", pod.wall.now + 60 * MICROS)
+    pod.receive()
+    assert pod.value_of("zero") is None
+
+
+@pytest.mark.parametrize(("steps", "total", "tombstones"), [("add delete", None, 1), ("delete add", b"5", 0)])
+def test_counter_with_an_anchor_is_judged_by_its_increments(steps, total, tombstones):
+    pod = Pod()
+    pod.store.changes.start(wake=lambda: None)
+    for step in steps.split():
+        if step == "add":
+            pod.later().other.counters.add(b"hits", 5)
+            pod.other.change_attributes(b"hits", lambda _: encode_attributes(pod.wall.now + 60 * MICROS, flags=0))
+        else:
+            pod.later().tombstones_of(b"hits")
+    pod.receive()
+    assert (pod.value_of("hits"), pod.store.tombstones.deletes.count) == (total, tombstones)
+    assert bool(pod.store.changes.latest) == bool(total), "watchers see only a value that wins"
+
+
+def test_value_that_arrives_while_a_draft_runs_is_deleted():
+    pod = Pod()
+    pod.other.put(b"session", b"ann")
+    draft = Draft(pod.later().store, [b"session"], pod.store.issue_timestamp())
+    assert not draft.delete(b"session")
+    pod.receive()
+    assert (draft.apply(), pod.value_of("session")) == ([b"session"], None)
+
+
+def test_delete_is_remembered_until_a_paused_node_has_caught_up():
+    pod = Pod()
+    pod.other.put(b"session", b"ann")
+    pod.later().tombstones_of(b"session", b"never")
+    hold = pod.bootstrap.reads.hold_after_pause()
+    pod.pass_seconds(60)
+    pod.receive()
+    pod.bootstrap.reads.release(hold)
+    assert (pod.value_of("session"), pod.store.tombstones.count) == (None, 1)
+
+
+@pytest.mark.parametrize(("is_cut", "tombstones"), [(False, 0), (True, 1)])
+def test_stopping_node_hands_its_remembered_deletes_over_only_in_a_fault(is_cut, tombstones):
+    pod = Pod()
+    pod.tombstones_of(b"session")
+    pod.sync.prepare_stop(lookup_seconds=0)
+    pod.keyspace.start_draining(0)
+    if is_cut:
+        pod.cut()
+    pod.sync.hand_over(deadline=0)
+    assert pod.store.tombstones.count == tombstones
+
+
+def test_delete_by_a_wrong_clock_spares_the_writes_after_its_repair():
+    pod = Pod()
+    pod.store.clock.check(max_lead=0)
+    pod.wall.now += 3600 * MICROS
+    pod.tombstones_of(b"k")
+    pod.wall.now -= 3590 * MICROS
+    pod.store.clock_repair.repair(pod.wall.now)
+    pod.later().other.put(b"k", b"new")
+    pod.receive()
+    assert pod.value_of("k") == b"new"
+
+
+def test_import_that_skips_existing_keys_restores_a_key_that_was_deleted_while_absent():
+    api = Api()
+    assert api.delete("/map/a").status == 404
+    assert api.post("/import?skip_existing=1", b'{"key": "a", "value": "old"}').status == 200
+    api.sync.tick()
+    assert api.get("/map/a").body == (b"old",)
+
+
+def test_seed_of_a_new_pod_loses_only_to_a_delete_that_is_still_remembered():
+    pod = Pod()
+    pod.tombstones_of(b"long ago")
+    pod.pass_seconds(11)
+    pod.tombstones_of(b"just now")
+    pod.other.seed(dict.fromkeys([b"long ago", b"just now"], (b"seed", b"")))
+    pod.heal()
+    assert [*pod.keyspace.all_keys()] == [b"long ago"]
+
+
+@pytest.mark.parametrize(("count", "length"), [(12_000, 8), (100, 60_000)])
+def test_flood_of_misses_takes_a_mebibyte_and_displaces_no_log_out(count, length):
+    pod = Pod()
+    pod.other.put(b"session:ann", b"ann")
+    pod.later().tombstones_of(b"session:ann")
+    tracemalloc.start()
+    try:
+        for number in range(count):
+            pod.store.delete([b"%0*d" % (length, number)])
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert 2**19 < used < 2**20
+    pod.receive()
+    assert pod.value_of("session:ann") is None
+
+
+def test_forgotten_deletes_warn_only_if_a_fault_follows():
+    pod = Pod()
+    near_limit.clear(near_limit.Limit.BLIND_DELETES)
+    pod.tombstones_of(*(key.ljust(60_000) for key in numbered(20)))
+    pod.pass_seconds(1)
+    assert "blind_deletes" not in pod.get("/stats").body[0].decode()
+    pod.cut().pass_seconds(1)
+    assert "blind_deletes:1" in pod.get("/stats").body[0].decode()
+
+
+def test_noticed_fault_writes_the_newest_remembered_deletes_up_to_the_share():
+    pod, keys = Pod(limits=SMALL), numbered(600)
+    assert pod.tombstones_of(*keys) == 0
+    pod.cut().pass_seconds(2)
+    assert [key for key in keys if pod.store.get_stored(key)] == keys[-512:]
