@@ -1,7 +1,7 @@
 """The boundary of the core: the points at which features take part in the table, the merge and the diff.
 
 The defaults add nothing, and so give a plain map in which the last write wins. `features.py` has the overrides for
-TTLs, eviction, counters, listings and watchers.
+TTLs, eviction, counters, blind deletes, listings and watchers.
 """
 
 from gossip.clock import UnixMicros

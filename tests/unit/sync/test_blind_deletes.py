@@ -9,6 +9,7 @@ from gossip.observability import near_limit
 from gossip.parsing.address import Address
 from gossip.store.draft import Draft
 from gossip.store.entries.attributes import encode_attributes
+from gossip.store.errors import StoreDraining
 from gossip.store.table import StoreLimits
 from gossip.sync.peers.membership import VANISHED_SECONDS
 from gossip.sync.wire.messages import State
@@ -371,3 +372,20 @@ def test_noticed_fault_writes_the_newest_remembered_deletes_up_to_the_share():
     assert pod.tombstones_of(*keys) == 0
     pod.cut().pass_seconds(2)
     assert [key for key in keys if pod.store.get_stored(key)] == keys[-512:]
+
+
+def test_peer_gets_the_tombstone_in_the_sync_that_brings_its_older_value():
+    pod = Pod()
+    pod.other.put(b"session", b"ann")
+    pod.later().tombstones_of(b"session")
+    exchange_between(pod.other, pod.store)
+    assert pod.other.get(b"session") is None
+
+
+def test_stopping_node_refuses_a_draft_whose_blind_tombstone_it_could_not_send():
+    pod = Pod().cut()
+    draft = Draft(pod.store, [b"session"], pod.store.issue_timestamp())
+    draft.delete(b"session")
+    pod.keyspace.start_draining(0)
+    with pytest.raises(StoreDraining):
+        draft.apply()
