@@ -16,6 +16,7 @@ from functools import partial
 from itertools import count
 
 from gossip.clock import MICROS
+from gossip.keyspace.effect import DELETE
 from gossip.store.entries.attributes import encode_attributes
 from gossip.sync.push.wait_setting import ALL
 
@@ -163,7 +164,8 @@ class Application:
         elif key.startswith(b"session"):
             self._stolen = [key]
         self._survival.on_delete(key)
-        self._deletes.delete(sidecar, key, partial(sidecar.node.keyspace.replica.delete, [key]))
+        run = sidecar.node.keyspace.executor.run
+        self._deletes.delete(sidecar, key, partial(run, lambda keyspace: keyspace.delete([key]), [key], DELETE))
 
 
 def _renew_over_http(sidecar, key, ttl):

@@ -13,6 +13,9 @@ from tests.simulation.lives.excuses import Excuse
 NOTICE_SECONDS = 15
 """A pod that is cut off from a peer for so long must have noticed that."""
 
+REMEMBERED_SECONDS = 10
+"""Guarantees: for so long, the delete of an absent key may be known only to its own pod."""
+
 
 @dataclass
 class _Delete:
@@ -23,6 +26,8 @@ class _Delete:
     excuse: Excuse | None = None
     holders: set = field(default_factory=set)
     """The running sidecars that have its tombstone."""
+    unaware_pod: tuple = (None, 0)
+    """The sidecar that got the delete without having the key or showing a fault, and the monotonic time of that."""
 
 
 class Deletes:
@@ -48,13 +53,14 @@ class Deletes:
         """Calls `act`, which deletes the key."""
         delete = self._deletes[key] = _Delete(self._timeline.age, sidecar.settings.cluster_name)
         if not (sidecar.store.get(key) or self._knows_of_fault(sidecar)):
-            delete.excuse = Excuse.DELETE_BEFORE_FAULT_IS_NOTICED
+            delete.unaware_pod = sidecar, self._timeline.now
+            if any(other.store.get(key) and _are_strangers(sidecar, other) for other in self._sidecars):
+                delete.excuse = Excuse.DELETE_BEFORE_PODS_HAVE_MET
+        _clear_warnings()
         act()
         if near_limit.ratios().get("blind_deletes") == 1 and not delete.holders:
             delete.excuse = Excuse.TOO_MANY_BLIND_DELETES
-        near_limit.log_new_uses()  # these notes belong to the process, which all sidecars share here
-        for limit in near_limit.Limit:
-            near_limit.clear(limit)
+        _clear_warnings()
 
     def _knows_of_fault(self, sidecar):
         """Returns whether the sidecar's reports show a fault, or must show one by now."""
@@ -95,6 +101,12 @@ class Deletes:
                 delete.excuse = delete.excuse or excuse
             if sidecar in delete.holders:
                 self._remove_holder(delete, sidecar)
+            elif not delete.holders and self._has_just_deleted(sidecar, delete):
+                delete.excuse = delete.excuse or Excuse.END_OF_REMEMBERING_POD
+
+    def _has_just_deleted(self, sidecar, delete):
+        pod, at = delete.unaware_pod
+        return pod is sidecar and self._timeline.now - max(at, sidecar.resumed_at) <= REMEMBERED_SECONDS
 
     def check_reads(self):
         """Reads each deleted key. Call this when the pods have one map."""
@@ -106,3 +118,14 @@ class Deletes:
                 seconds = self._timeline.age - delete.at
                 raise Violation("undone delete", f"{key.decode()}, deleted {seconds:.1f} s ago, has a value at the end")
             self._excuse(excuse)
+
+
+def _are_strangers(one, other):
+    return one not in other.partners and other not in one.partners
+
+
+def _clear_warnings():
+    """Warnings of limits belong to the process, which all sidecars share here."""
+    near_limit.log_new_uses()
+    for limit in near_limit.Limit:
+        near_limit.clear(limit)

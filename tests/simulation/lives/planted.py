@@ -3,6 +3,7 @@
 from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
+from gossip.store.retention import blind_deletes
 from gossip.store.retention.expiry import Expiry
 from gossip.store.retention.tombstones import Tombstones
 from gossip.store.retention.unsynced import UnsyncedChanges
@@ -34,6 +35,11 @@ def no_blind_deletes(patch):
 @fault
 def rewrite_is_a_write(patch):
     patch(ReplicaKeyspace, "_renew", lambda *_: False)
+
+
+@fault
+def no_remembered_deletes(patch):
+    patch(blind_deletes, "MAX_REMEMBERED_BYTES", 0)
 
 
 @fault
