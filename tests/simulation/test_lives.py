@@ -17,6 +17,7 @@ BATCHES = 5
 
 FOUND_BY = {
     "no_blind_deletes": (7, "undone delete"),
+    "no_remembered_deletes": (0, "undone delete"),
     "rewrite_is_a_write": (37, "undone delete"),
     "no_staleness": (745, "resurrection"),
     "any_map_makes_stale": (1150, "needless verdict"),
@@ -40,7 +41,7 @@ FOUND_BY = {
 }
 """For each planted fault: a seed that finds it, and the check that fails."""
 
-NEEDS_ROAMING = {"no_blind_deletes", "rewrite_is_a_write"}
+NEEDS_ROAMING = {"no_blind_deletes", "no_remembered_deletes", "rewrite_is_a_write"}
 
 RARE_LIVES = {
     583: "needless verdict",  # a pod on a slow link turns stale for a new pod that has copied its stale peer
