@@ -134,27 +134,27 @@ class BlindDeletes:
 
     def add_now(self, keys: Iterable[bytes], situation: Situation) -> None:
         """Takes the plain deletes of keys that have no value."""
-        self.latest_plain = self._table.clock.issue()
-        self.add(keys, self.latest_plain, situation)
+        self.latest_plain = stamp = self._table.clock.issue()
+        for key in keys:
+            self._add(key, stamp, situation)
 
-    def add(self, keys: Iterable[bytes], stamp: UnixMicros, situation: Situation) -> list[bytes]:
+    def add_at(self, stamp: UnixMicros, keys: Iterable[bytes], situation: Situation) -> list[bytes]:
         """Takes the deletes of keys that had no value at the time `stamp`. Returns the keys that got a tombstone."""
         written = []
         for key in keys:
-            share = self._sessions if is_session_key(key) else self._others
-            if self._has_older_value(key, stamp) or (situation.needs_tombstones and self._admit(key, share, situation)):
-                if self._write(key, stamp):
-                    written.append(key)
-            else:
-                share.remember(key, stamp, self._ticks + REMEMBERED_TICKS)
+            # An older value may have arrived since, while the commands of a draft ran.
+            has_arrived = self._is_older_value(self._table.find_all([key, *self._shards.keys_of(key)]), stamp)
+            if self._write(key, stamp) if has_arrived else self._add(key, stamp, situation):
+                written.append(key)
         return written
 
-    def _has_older_value(self, key: bytes, stamp: UnixMicros) -> bool:
-        """Returns whether a value has arrived since the delete found none, as while the commands of a draft ran."""
-        plain = self._table.find(key)
-        if key not in self._shards.counter_keys and (plain is None or plain.value is None):
-            return False
-        return self._is_older_value(self._table.find_all([key, *self._shards.keys_of(key)]), stamp)
+    def _add(self, key: bytes, stamp: UnixMicros, situation: Situation) -> bool:
+        """Writes the delete's tombstone, or remembers the delete. Returns whether it wrote the tombstone."""
+        share = self._sessions if is_session_key(key) else self._others
+        if situation.needs_tombstones and self._admit(key, share, situation):
+            return self._write(key, stamp)
+        share.remember(key, stamp, self._ticks + REMEMBERED_TICKS)
+        return False
 
     def _is_older_value(self, parts: Items, stamp: UnixMicros) -> bool:
         """Returns whether any of `parts`, a key's plain entry and its shards, is a value from before `stamp`."""
@@ -177,7 +177,7 @@ class BlindDeletes:
             return
         arrivals: dict[bytes, Items] = {}
         for key, entry in items:
-            name = client_key(key)
+            name = key if key[0] != INTERNAL else client_key(key)  # saves most entries a call
             if name in sessions or name in others:
                 arrivals.setdefault(name, []).append((key, entry))
         for name, parts in arrivals.items():
