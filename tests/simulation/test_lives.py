@@ -16,7 +16,7 @@ from tests.support.nodes import ROOT
 BATCHES = 5
 
 FOUND_BY = {
-    "no_blind_deletes": (7, "undone delete"),
+    "no_blind_deletes": (3, "undone delete"),
     "no_remembered_deletes": (0, "undone delete"),
     "rewrite_is_a_write": (37, "undone delete"),
     "no_staleness": (745, "resurrection"),
