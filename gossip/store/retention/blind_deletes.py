@@ -143,7 +143,7 @@ class BlindDeletes:
         written = []
         for key in keys:
             # An older value may have arrived since, while the commands of a draft ran.
-            has_arrived = self._is_older_value(self._table.find_all([key, *self._shards.keys_of(key)]), stamp)
+            has_arrived = self._is_older_value(key, self._table.find_all([key, *self._shards.keys_of(key)]), stamp)
             if self._write(key, stamp) if has_arrived else self._add(key, stamp, situation):
                 written.append(key)
         return written
@@ -156,10 +156,11 @@ class BlindDeletes:
         share.remember(key, stamp, self._ticks + REMEMBERED_TICKS)
         return False
 
-    def _is_older_value(self, parts: Items, stamp: UnixMicros) -> bool:
-        """Returns whether any of `parts`, a key's plain entry and its shards, is a value from before `stamp`."""
+    def _is_older_value(self, name: bytes, parts: Items, stamp: UnixMicros) -> bool:
+        """Returns whether any of `parts`, the plain entry and shards of `name`, is a value from before `stamp`."""
         # An anchor has an old timestamp even if its counter began after the delete. Only its shards tell.
-        has_shards, now = any(key[0] == INTERNAL for key, _ in parts), self._table.clock.wall()
+        has_shards = name in self._shards.counter_keys or any(key[0] == INTERNAL for key, _ in parts)
+        now = self._table.clock.wall()
         return any(
             entry.stamp < stamp and has_value(entry, now) and not (has_shards and may_be_anchor(entry))
             for _, entry in parts
@@ -183,7 +184,7 @@ class BlindDeletes:
         for name, parts in arrivals.items():
             share = self._sessions if name in sessions else self._others
             stamp, _ = share.remembered[name]
-            if self._is_older_value(parts, stamp) and self._write(name, share.forget(name)):
+            if self._is_older_value(name, parts, stamp) and self._write(name, share.forget(name)):
                 changed.append(name)
 
     # Upkeep
