@@ -215,7 +215,10 @@ class BlindDeletes:
 
     def _write_remembered_batch(self, share: _Share, nodes: int, keys: list[bytes]) -> None:
         for key in keys:
-            if key in share.remembered and self._charge(key, share, nodes):
+            if key not in share.remembered:
+                continue
+            stamp, _ = share.remembered[key]
+            if not self._is_overtaken(key, stamp) and self._charge(key, share, nodes):
                 self._write(key, share.forget(key))
 
     # Tombstones
@@ -247,14 +250,18 @@ class BlindDeletes:
         old = self._table.find(key)
         return old is not None and old.value is None and old.stamp > self._fault_began
 
+    def _is_overtaken(self, key: bytes, stamp: UnixMicros) -> bool:
+        """Returns whether the key was written or deleted again since the time `stamp`."""
+        old = self._table.find(key)
+        return old is not None and old.stamp >= stamp
+
     def _write(self, key: bytes, stamp: UnixMicros) -> bool:
         """Gives the key a blind tombstone, unless it has a later entry. Returns whether it did."""
         table = self._table
         table.apply_passes([key])
-        old = table.find(key)
         # A remembered timestamp is ahead of the clock after a clock repair, and would then win over later writes.
-        if (old and old.stamp >= stamp) or stamp > table.clock.latest:
+        if self._is_overtaken(key, stamp) or stamp > table.clock.latest:
             return False
-        attributes = encode_blind(old, key in self._tombstones.seeded_keys)
+        attributes = encode_blind(table.find(key), key in self._tombstones.seeded_keys)
         table.set_and_replicate(key, Entry(stamp, table.node_id, None, attributes))
         return True

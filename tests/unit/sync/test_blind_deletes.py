@@ -389,3 +389,20 @@ def test_stopping_node_refuses_a_draft_whose_blind_tombstone_it_could_not_send()
     pod.keyspace.start_draining(0)
     with pytest.raises(StoreDraining):
         draft.apply()
+
+
+def test_noticed_fault_spends_no_share_on_keys_that_were_written_again():
+    pod, refilled = Pod(limits=SMALL), numbered(600)
+    pod.tombstones_of(*refilled)
+    pod.store.put_all(dict.fromkeys(refilled, (b"page", b"")))
+    pod.cut().pass_seconds(1)
+    assert (pod.value_of("key%200"), pod.tombstones_of(*numbered(600, b"next"))) == (b"page", 512)
+
+
+def test_noticed_fault_leaves_a_later_counter_its_total_and_its_ttl():
+    pod = Pod()
+    pod.tombstones_of(b"attempts")
+    pod.later().keyspace.add(b"attempts", 3)
+    pod.store.change_attributes(b"attempts", lambda _: encode_attributes(pod.wall.now + 60 * MICROS, flags=0))
+    pod.cut().pass_seconds(59)
+    assert (pod.value_of("attempts"), pod.later().value_of("attempts")) == (b"3", None)
