@@ -42,6 +42,9 @@ class CommandRunner:
         """Runs a single command, and returns its outcome. Raises NeedsThread, MustWait or WriteRefused."""
         executor, database, effect = self._executor, self._session.database, command.effect(args)
         executor.await_access(effect)  # the estimate may read the keys
+        expiry = command.new_expiry and command.new_expiry(database, args)
+        if expiry and command.renewal_reply and executor.renew(database.key(args[0]), expiry):
+            return command.renewal_reply
         work = command.argument_work(args)
         if command.value_work:
             value_work = command.work_on_values(database, args, work)
@@ -58,7 +61,7 @@ class CommandRunner:
         if executor.is_direct(effect, len(names)):
             assert command.run
             return command.run(database, *args)
-        keys, expiry = database.keys(names), command.new_expiry and command.new_expiry(database, args)
+        keys = database.keys(names)
         traits = Traits(new_expiries=dict.fromkeys(keys, expiry)) if expiry else PLAIN
         return executor.run(partial(self._call_on, command, args), keys, effect, is_slow, traits)
 

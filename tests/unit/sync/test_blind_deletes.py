@@ -406,3 +406,23 @@ def test_noticed_fault_leaves_a_later_counter_its_total_and_its_ttl():
     pod.store.change_attributes(b"attempts", lambda _: encode_attributes(pod.wall.now + 60 * MICROS, flags=0))
     pod.cut().pass_seconds(59)
     assert (pod.value_of("attempts"), pod.later().value_of("attempts")) == (b"3", None)
+
+
+@pytest.mark.parametrize("wait", ["", "?wait=all"], ids=["plain", "atomic"])
+@pytest.mark.parametrize(
+    ("key", "is_cut", "is_kept"), [("session:ann", True, True), ("session:ann", False, False), ("page", True, False)]
+)
+def test_log_out_in_a_fault_outlasts_the_ttl_that_a_peer_goes_on_renewing(key, is_cut, is_kept, wait):
+    pod = Pod()
+    pod.store.write(key.encode(), b"ann", encode_attributes(pod.wall.now + 600 * MICROS, flags=0))
+    pod.other.merge([*pod.store.items()])
+    if is_cut:
+        pod.cut()
+    assert pod.later().request("DELETE", f"/map/{key}{wait}").status < 300
+    for _ in range(12):
+        pod.wall.now += 300 * MICROS
+        pod.other.set_expiry(key.encode(), pod.wall.now + 600 * MICROS)
+        pod.store.remove_expired()
+    assert (pod.store.get_stored(key.encode()) is not None) == is_kept
+    pod.heal()
+    assert not is_kept or pod.value_of(key) is None

@@ -65,7 +65,7 @@ def test_hung_peer_delays_neither_the_next_batch_nor_a_write():
     cluster.hanging.add(hung)
     for key in b"a", b"b":
         renew(cluster, key)
-        cluster.run(0.201)
+        cluster.run(0.25)
     write = cluster.write(b"c", wanted="1")
     cluster.run()
     assert (messages_at(cluster, healthy), write.result) == ([[b"a"], [b"b"], [b"c"]], (1, True))
@@ -74,11 +74,11 @@ def test_hung_peer_delays_neither_the_next_batch_nor_a_write():
 @pytest.mark.parametrize(
     ("size", "age_seconds", "hurried", "delay"),
     [
-        (50_000, 60, [], 0.2),
+        (50_000, 60, [], 0.23),
         (50_000, 0.01, [], 0),
         (50_000, 60, [b"k"], 0),
-        (50_000, 60, [b"j"], 0.2),
-        (200, 0.01, [b"k"], 0.2),
+        (50_000, 60, [b"j"], 0.23),
+        (200, 0.01, [b"k"], 0.23),
     ],
 )
 def test_long_value_goes_at_once_if_a_command_is_likely_to_reserve_it(size, age_seconds, hurried, delay):
