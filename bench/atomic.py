@@ -160,7 +160,8 @@ def latency_cells(replies: Sequence[Reply]) -> list[str]:
 
 def measure_slow_pod(runs: int, seconds: float) -> None:
     """Prints latencies and errors of commands on one key beside a slow pod, and each median relative to `SETEX`."""
-    requests = {SETEX: encode("SETEX", "session", workloads.TTL_SECONDS, "v" * workloads.VALUE_BYTES)}
+    # With a TTL under a minute, writing the same bytes again is no renewal, and so waits for all pods.
+    requests = {SETEX: encode("SETEX", "session", 30, "v" * workloads.VALUE_BYTES)}
     if runs_scripts():
         requests["`EVAL` of a rate limiter"] = rate_limit_request("limit")
     requests["`INCR`"] = encode("INCR", "counter")

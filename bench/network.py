@@ -37,6 +37,7 @@ VALUE = b"v" * 300
 TTL_SECONDS = 3600
 KEYS = [f"session:{number}" for number in range(1000)]
 NEW_CACHE_KEYS = (f"cache:{number}" for number in itertools.count())
+SERIAL_NUMBERS = itertools.count()
 PAUSE_SECONDS = 0.005
 """The time before each request, in which the servers finish the previous request's work and fall idle."""
 
@@ -50,17 +51,13 @@ class Pod(NamedTuple):
 
 
 def read(client: "Redis", key: str) -> None:
-    if client.get(key) != VALUE:
+    if len(client.get(key) or b"") != len(VALUE):
         raise BadReply("GET returned a wrong value")
 
 
 def write(client: "Redis", key: str) -> None:
-    client.set(key, VALUE, ex=TTL_SECONDS)
-
-
-def read_and_write(client: "Redis", key: str) -> None:
-    read(client, key)
-    write(client, key)
+    """Writes new bytes, because a write of the same ones would only be a renewal."""
+    client.set(key, b"%012d%b" % (next(SERIAL_NUMBERS), VALUE[12:]), ex=TTL_SECONDS)
 
 
 def miss_and_fill(client: "Redis", _: str) -> None:
@@ -105,7 +102,6 @@ REQUESTS = {
     "HTTP `PUT`": Request(write, put),
     "HTTP `/limit`": Request(increment, check_limit),
     "`SET`": Request(write),
-    "a session's `GET` and `SET`": Request(read_and_write),
     "`INCR`": Request(increment),
 }
 

@@ -120,7 +120,8 @@ def _batches() -> list[list[tuple[bytes, bytes]]]:
 
 
 def _setex(key: bytes, value: bytes) -> bytes:
-    return encode("SETEX", key, TTL_SECONDS, value)
+    """Returns a `SETEX` with new first bytes, because one of the bytes that a key has would only be a renewal."""
+    return encode("SETEX", key, TTL_SECONDS, b"%012d%b" % (next(_serial_numbers), value[12:]))
 
 
 _BULK_HEADER = b"$%d\r\n" % VALUE_BYTES
@@ -129,8 +130,8 @@ _BULK_BYTES = len(_BULK_HEADER) + VALUE_BYTES + len(b"\r\n")
 
 def redis_setex() -> Workload:
     """Returns `SETEX`. A node with default settings replies when all of its peers have acked the write."""
-    requests = [_setex(key, value) for key, value in ITEMS]
-    return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n"), is_write=True)
+    requests = itertools.starmap(_setex, itertools.cycle(ITEMS))
+    return Workload("redis", requests, fixed_reply(b"+OK\r\n"), is_write=True)
 
 
 def redis_setex_page() -> Workload:
@@ -139,20 +140,21 @@ def redis_setex_page() -> Workload:
         {"id": number, "name": value[:12].decode(), "in_stock": True} for number, (_, value) in enumerate(ITEMS)
     ]
     pages = [json.dumps(products[start : start + 200]).encode()[:10_000] for start in range(BATCH)]
-    requests = [_setex(b"page:%d" % number, page) for number, page in enumerate(pages)]
-    return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n"), is_write=True)
+    requests = (_setex(b"page:%d" % number, page) for number, page in itertools.cycle(enumerate(pages)))
+    return Workload("redis", requests, fixed_reply(b"+OK\r\n"), is_write=True)
 
 
 def redis_setex_and_wait(replicas: int) -> Workload:
     """Returns `SETEX` and `WAIT` in one round trip, which makes a Redis server wait for the acks of its replicas."""
-    requests = [_setex(key, value) + encode("WAIT", replicas, 1000) for key, value in ITEMS]
-    return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n:%d\r\n" % replicas), is_write=True)
+    wait = encode("WAIT", replicas, 1000)
+    requests = (_setex(key, value) + wait for key, value in itertools.cycle(ITEMS))
+    return Workload("redis", requests, fixed_reply(b"+OK\r\n:%d\r\n" % replicas), is_write=True)
 
 
 def redis_setex_pipeline() -> Workload:
     """Returns pipelines of `BATCH` `SETEX` commands. A pipeline counts as one request."""
-    requests = [b"".join(_setex(key, value) for key, value in batch) for batch in _batches()]
-    return Workload("redis", itertools.cycle(requests), fixed_reply(b"+OK\r\n" * BATCH), is_write=True)
+    requests = (b"".join(_setex(key, value) for key, value in batch) for batch in itertools.cycle(_batches()))
+    return Workload("redis", requests, fixed_reply(b"+OK\r\n" * BATCH), is_write=True)
 
 
 def redis_get() -> Workload:
@@ -303,7 +305,7 @@ def memcached_incr(key: bytes) -> Workload:
 
 
 def memcached_touch() -> Workload:
-    """Returns memcached's `touch`. A miss is a failure."""
+    """Returns memcached's `touch`, which is a renewal. A miss is a failure."""
     requests = [b"touch %b %d\r\n" % (key, TTL_SECONDS) for key, _ in ITEMS]
     return Workload("memcached", itertools.cycle(requests), fixed_reply(b"TOUCHED\r\n"), is_write=True)
 
