@@ -53,6 +53,14 @@ AWAITED_KINDS: Mapping[Writer, frozenset[WriteKind]] = {
 _PORT_WRITERS = {ALL: Writer.PORT_WITH_ALL, MAJORITY: Writer.PORT_WITH_MAJORITY}
 
 
+def extra_wait_of_flush(wait: WaitSetting) -> WaitSetting:
+    """Returns what memcached's `flush_all` waits for, beyond the acks of a change.
+
+    It waits even if other writes don't, or the client's next read at another pod could return a flushed value.
+    """
+    return ALL if wait == NO_WAIT else NO_WAIT
+
+
 def awaited_kinds(wait: WaitSetting, is_http: bool) -> frozenset[WriteKind]:
     """Returns the kinds of write for whose acks a client with this wait setting waits."""
     if wait == NO_WAIT:

@@ -166,8 +166,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
         """Runs a packet that is one command on one key, as most are. Returns False, and does nothing, for any other.
 
         Skips the incremental parser, and the flow control that one command on an idle connection does not need. GET and
-        SET also skip the dispatcher. The handler, and the reply's errors, acks, metrics and logs, are those of
-        the general path.
+        SET also skip the dispatcher. The handler, errors, acks, metrics and logs are those of the general path.
         """
         command = self._match_fast_path(packet) if self._login.is_valid() else None
         if command is None or self._memory.total > self._memory.tight_bytes:

@@ -4,9 +4,9 @@ Invariants:
 
 - Together: renewals gather for `DELAY_SECONDS`, unless their batch is full or the node stops. A write that waits for
   all peers takes those of short values along.
-- Deltas for long values: their renewals have batches of their own. A sync or a vote that found the
-  entries to differ would send the whole value, so both let these batches go first. That delays the vote's command. So
-  a long value that was just written, and is probably written again soon, doesn't gather.
+- Deltas for long values: their renewals have batches of their own. A sync or a vote that found the entries to differ
+  would send the whole value, so both let these batches go first. That delays the vote's command. So the renewal of a
+  long value that was just written, and is probably written again soon, is sent at once.
 - Best effort: a batch is sent again for `RETRY_SECONDS`. Anti-entropy delivers it after that.
 """
 
@@ -43,14 +43,13 @@ _KEY_OVERHEAD_BYTES = 64
 class Batch(PendingWrite):
     """Renewals that travel together. No client waits for their acks, but Redis' `WAIT` may ask for them."""
 
-    __slots__ = ("_keys", "_keys_bytes", "_values_bytes", "due_at", "has_finished", "has_long_values")
+    __slots__ = ("_keys", "_keys_bytes", "_values_bytes", "due_at", "has_long_values")
 
     def __init__(self, has_long_values: bool, now: MonotonicSeconds) -> None:
         self._keys: dict[bytes, None] = {}
         super().__init__(self._keys, ALL, deadline=math.inf)
         self.has_long_values = has_long_values
         self.due_at: MonotonicSeconds = now + DELAY_SECONDS
-        self.has_finished = threading.Event()
         self._keys_bytes = self._values_bytes = 0
 
     def add(self, key: bytes, value_bytes: int) -> None:
@@ -64,9 +63,15 @@ class Batch(PendingWrite):
         """Whether the batch has one of these keys."""
         return not self._keys.keys().isdisjoint(keys)
 
-    def finish(self, is_enough: bool) -> None:
-        super().finish(is_enough)
-        self.has_finished.set()
+    @property
+    def has_finished(self) -> bool:
+        """Whether the batch needs no more acks."""
+        return self._is_enough is not None
+
+    def await_finish(self, seconds: float) -> None:
+        """Blocks until the batch `has_finished`, for up to `seconds`. Unlike `wait`, several threads may call it."""
+        if self._finished.acquire(timeout=seconds):
+            self._finished.release()
 
     @property
     def is_full(self) -> bool:
@@ -115,7 +120,7 @@ class Renewals:
 
     def _unfinished_long(self) -> list[Batch]:
         now = self._now()
-        return [batch for batch in self._long if batch.deadline > now and not batch.has_finished.is_set()]
+        return [batch for batch in self._long if batch.deadline > now and not batch.has_finished]
 
     def hurry_long(self, keys: Collection[bytes] | None = None) -> list[Batch]:
         """Makes the unfinished batches with long values due, and returns them. With `keys`, only those with one."""
@@ -132,7 +137,7 @@ class Renewals:
         """Sends the batches with long values now, and waits briefly for their acks. Call it before a sync. Blocks."""
         deadline = self._now() + MAX_SYNC_DELAY_SECONDS
         for batch in self.hurry_long():
-            batch.has_finished.wait(seconds_until(deadline, self._now))
+            batch.await_finish(seconds_until(deadline, self._now))
 
     def take(self, until: MonotonicSeconds) -> list[Batch]:
         """Removes and returns the batches that are due by this time. The caller sends them."""

@@ -1,12 +1,16 @@
 """The record of a client's writes, and what WAIT reports from it."""
 
+import math
 import time
 from itertools import chain
 from types import SimpleNamespace
 
 import pytest
 
+from gossip.clock import MICROS
+from gossip.keyspace.needed_acks import RENEWAL
 from gossip.keyspace.write_record import WriteRecord
+from gossip.store.entries.attributes import encode_attributes
 from gossip.sync.push.acks import Acks, PendingWrite
 from gossip.sync.push.renewals import Renewals
 from gossip.sync.push.wait_setting import ALL
@@ -101,3 +105,24 @@ def test_wait_counts_the_healthy_peer_although_a_hung_one_uses_up_its_time() -> 
     cluster.write(*MANY)
     cluster.record.replicate(ALL, 1.0)
     assert cluster.record.replicate_all(2, 0.0) == 1
+
+
+def renew(cluster: Cluster, keys: list[bytes]) -> None:
+    for key in keys:
+        cluster.store.write(key, b"1", encode_attributes(cluster.store.clock.wall() + 600 * MICROS))
+    cluster.record.add(keys, RENEWAL)
+
+
+@pytest.mark.parametrize("first_acks", [2, 1])
+def test_wait_sends_the_renewals_that_some_peer_lacks_and_no_other_entry(first_acks: int) -> None:
+    cluster = Cluster(acks=first_acks)
+    renew(cluster, [b"acked"])
+    for batch in cluster.renewals.take(until=math.inf):
+        batch.share_acks({0, 1})
+        batch.finish(is_enough=True)
+    renewed = MANY[: 300 if first_acks == 2 else 3]
+    renew(cluster, renewed)
+    assert cluster.record.replicate_all(2, 1.0) == first_acks
+    cluster.acks = 2
+    assert cluster.record.replicate_all(2, 1.0) == 2
+    assert sorted(chain(*cluster.sent)) == sorted(renewed * (3 - first_acks))
