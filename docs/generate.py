@@ -115,7 +115,7 @@ def _when_atomic(name: bytes) -> str:
         return f"if writes wait; {_COMPARISONS}"
     if effect is ATOMIC or spec.label in RUNS_SCRIPT:
         return "always"
-    if_writes_wait = "if writes wait, unless it only extends a TTL" if spec.new_expiry else "if writes wait"
+    if_writes_wait = "if writes wait, unless the command only extends a TTL" if spec.new_expiry else "if writes wait"
     if effect >= INCREMENT:
         return if_writes_wait
     if name == b"MSET":  # the executor decides this, by the number of keys

@@ -5,8 +5,8 @@ A reply waits only for what another pod could miss with harm. So each write repo
 atomic command's reply always follows its commit (`gossip.atomic`).
 
 A *fill* is a plain, unconditional write of one cache key (`policy.py`) that has no value at this node, so the peers
-have no older value that it must replace. A delete at a peer finds the fill by its reservation. With a number as the
-wait setting, deletes reserve nothing, so fills wait.
+have no older value that it must replace. A delete at a peer reserves the key at all nodes, and so finds the fill.
+With a number as the wait setting, deletes reserve nothing, so fills wait.
 
 A *renewal* only extends a TTL that has long to run (`gossip.store.retention.ttl`). A client that has chosen a number or
 `majority` has asked for its writes to outlast a failure, so its renewals wait.

@@ -1,9 +1,9 @@
 """The guard against a wrong seed file, for managed keys and for `import --prune`.
 
-The rule: a file is refused if it would delete keys, and keep none of those that the map has under the prefixes. All
-prefixes count together. The only exception is a file that says `{}`.
+The rule: a file is refused if it would delete all of the map's keys under the prefixes. All prefixes count together.
+The only exception is a file that says `{}`.
 
-Invariant: only the file's effect decides. Its form merely suggests a cause for the message.
+Invariant: apart from `{}`, only the file's effect decides. Its `Form` merely supplies the likely cause in the message.
 """
 
 import re

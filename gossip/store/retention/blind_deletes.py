@@ -6,17 +6,17 @@ gets its tombstone only when there is a reason:
 | when | the blind delete |
 | --- | --- |
 | reads are closed, or the node knows of a fault | gets its tombstone at once |
-| at other times, or beyond the share | is *remembered* for `REMEMBERED_TICKS`, only at this node |
+| otherwise, or once `QUOTA_SHARE` is used up | is *remembered* for `REMEMBERED_TICKS`, only at this node |
 | an older value arrives, or a fault is noticed, while it is remembered | gets its tombstone then |
 
 Invariants:
 
-- The delete's timestamp: a tombstone has it, however late it is written. So a later write wins.
+- Original timestamp: a tombstone has the delete's timestamp, however late the node writes it. So a later write wins.
 - Never shown: a merge writes the tombstone before it stores anything of the older value.
 - No room needed: like other tombstones, blind ones evict nothing, and a full store takes them.
 - Bounded: session keys and other keys each have a `_Share`, so a cache's invalidations don't displace log-outs. Two
-  kinds of tombstones count against no share. One that meets an older value takes that value's place. And a node whose
-  reads are closed may lack most keys that exist, so only the room for all tombstones limits its deletes.
+  kinds of tombstones count against no share. A tombstone for an older value that has arrived only replaces that value.
+  And while reads are closed, only `TOMBSTONE_ALLOWANCE` limits tombstones, because the node may lack most keys.
 - An idle node stays idle, so blind deletes alone raise no GC watermark that makes a peer stale (`unsynced.py`).
 """
 

@@ -1,12 +1,12 @@
-"""The renewals whose replies have waited for no peer, until the group commit sends them (`gossip.store.retention.ttl`).
+"""Batches the renewals (`gossip.store.retention.ttl`) that were answered without acks, for the group commit to send.
 
 Invariants:
 
 - Together: renewals gather for `DELAY_SECONDS`, unless their batch is full or the node stops. A write that waits for
-  all peers takes those of short values along.
-- Deltas for long values: their renewals have batches of their own. A sync or a vote that found the entries to differ
-  would send the whole value, so both let these batches go first. That delays the vote's command. So the renewal of a
-  long value that was just written, and is probably written again soon, is sent at once.
+  all peers also sends the open batch of short values.
+- Deltas for long values: their renewals have batches of their own. A sync or a vote that found different TTLs would
+  send the whole value, so both let these batches go first. Waiting for a batch delays the vote's atomic command. So the
+  renewal of a value younger than `JUST_WRITTEN_SECONDS` is sent at once, because another write probably follows.
 - Best effort: a batch is sent again for `RETRY_SECONDS`. Anti-entropy delivers it after that.
 """
 
