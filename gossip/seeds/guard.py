@@ -18,10 +18,8 @@ from gossip.store.keys.flags import FLAG_PREFIX
 
 _EMPTY_FOLDER = "the folder has no file that could be a key; check the path, and that the ConfigMap exists"
 
-_ON_PURPOSE = (
-    "to replace them on purpose, keep one of them in the file for one change, or delete them first; a file that says "
-    "{} deletes them all"
-)
+_TO_REPLACE_ALL = "to replace them on purpose, keep one of them in the file for one change, or delete them first"
+_TO_DELETE_ALL = "a file that says {} deletes them all"
 
 _DOCUMENT = re.compile(rb".+\.(json|ya?ml|env|properties|toml)", re.IGNORECASE)
 _ASSIGNED_NAME = re.compile(rb"""(?<![\w./-])([\w./-]+)["']?[ \t]*[=:]""")
@@ -60,7 +58,9 @@ def explain_refusal(prefixes: Sequence[bytes], deleted: Collection[bytes], keeps
     if keeps_key or not deleted or (form and form.is_empty_object):
         return ""
     effect = f"it would delete the keys under {_join(prefixes)}, and keep none ({name_keys(deleted)})"
-    return "; ".join(filter(None, (effect, form and _likely_cause(form, prefixes, deleted), _ON_PURPOSE)))
+    cause = form and _likely_cause(form, prefixes, deleted)
+    to_delete_all = "" if form and form.is_folder else _TO_DELETE_ALL  # in a folder, such a file would be a key
+    return "; ".join(filter(None, (effect, cause, _TO_REPLACE_ALL, to_delete_all)))
 
 
 def explain_refusal_by_any_map(prefixes: Sequence[bytes], form: Form) -> str:
@@ -94,13 +94,11 @@ def _explain_missing_prefix(form: Form, prefixes: Sequence[bytes], deleted: Coll
         return ""
     prefix, name = (text.decode(errors="replace") for text in meant[0])
     if form.seed_prefix:
-        advice = f"give {shown(prefix)} as the seed prefix, in place of {shown(form.seed_prefix)}"
-    else:
-        advice = (
-            f"write {shown(prefix + name)} in place of {shown(name)}, or set SEED_PREFIX={prefix} (for import, "
-            f"--seed-prefix {prefix})"
-        )
-    return f"its keys lack {prefix}; {advice}"
+        return f"give {shown(prefix)} as the seed prefix, in place of {shown(form.seed_prefix)}"
+    return (
+        f"its keys lack {prefix}; write {shown(prefix + name)} in place of {shown(name)}, or set SEED_PREFIX={prefix} "
+        f"(for import, --seed-prefix {prefix})"
+    )
 
 
 def _explain_whole_file(form: Form, deleted: Collection[bytes]) -> str:

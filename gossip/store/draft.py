@@ -27,7 +27,7 @@ from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.retention.blind_deletes import Situation
-from gossip.store.retention.ttl import renews
+from gossip.store.retention.ttl import only_extends
 from gossip.store.store import Store
 
 _SHARD_BYTES = 19
@@ -197,14 +197,16 @@ class Draft:
         self._overwrite(key, state, entry)
         return entry, state.entry is None
 
-    def renew(self, key: bytes, value: bytes, attributes: bytes) -> bool:
-        """Changes only the key's expiry, if writing this value would be a renewal. Returns whether it did."""
+    def extend(self, key: bytes, value: bytes, attributes: bytes) -> bool:
+        """Changes only the key's expiry, if writing this value would only extend its TTL. Returns whether it did."""
         state, expiry = self._use(key), expiry_of(attributes)
         entry = state.entry
-        if state.is_changed or not (entry and renews(entry, value, attributes, self._now)) or self.is_counter(key):
+        if not (entry and only_extends(entry, value, attributes, self._now)):
             return False
-        renewed = entry._replace(attributes=replace_expiry(entry.attributes, expiry))
-        self._set(key, state._replace(entry=renewed, replays=(lambda old: replace_expiry(old.attributes, expiry),)))
+        if state.is_changed or self.is_counter(key):
+            return False
+        extended = entry._replace(attributes=replace_expiry(entry.attributes, expiry))
+        self._set(key, state._replace(entry=extended, replays=(lambda old: replace_expiry(old.attributes, expiry),)))
         return True
 
     def write_droppable(self, key: bytes, value: bytes, attributes: bytes) -> None:

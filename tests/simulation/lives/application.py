@@ -173,12 +173,12 @@ def _renew_over_http(sidecar, key, ttl):
 
 
 def _renew_at_redis_port(sidecar, key, ttl):
-    """Renews half of the sessions as Flask does: by writing the same bytes, if the manual calls that a renewal."""
+    """Renews half of the sessions as Flask does: by writing the same bytes, if the manual says that it is no write."""
     layer, expiry = sidecar.node.keyspace, _expiry(sidecar, ttl)
     keyspace = layer.replica.recording(layer.new_write_record(ALL))
     entry = keyspace.get(key) if int(key.split(b"-")[1]) % 2 and sidecar.bootstrap.reads.is_open else None
     left = (entry.expires_at - keyspace.now()) / MICROS if entry else 0
-    if 60 <= left < ttl <= 2 * left:
+    if 60 <= left < ttl:
         keyspace.overwrite(key, entry.value, encode_attributes(expiry))
     else:
         keyspace.set_expiry(key, expiry)

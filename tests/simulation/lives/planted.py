@@ -34,7 +34,7 @@ def no_blind_deletes(patch):
 
 @fault
 def rewrite_is_a_write(patch):
-    patch(ReplicaKeyspace, "_renew_rewritten", lambda *_: False)
+    patch(ReplicaKeyspace, "_extend_rewritten", lambda *_: False)
 
 
 @fault

@@ -10,6 +10,7 @@ from gossip.atomic.participant import checksums
 from gossip.clock import MICROS
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import last_use
+from gossip.sync.push.wait_setting import ALL
 from gossip.sync.wire import codec
 from tests.support.fakes import NOON, exchange_between
 from tests.support.scripts import needs_lupa
@@ -142,11 +143,11 @@ def behind_a_partition(cluster, there, here, wait="all"):
 
 
 @pytest.mark.parametrize("setting", ["unset", "protected"])
-@pytest.mark.parametrize("renewal", ["EXPIRE @ 900", "SETEX @ 900 v", "touch @ 900"])
+@pytest.mark.parametrize("renewal", ["EXPIRE @ 900", "SETEX @ 900 v", "touch @ 900", "EXPIRE @ 9000", "SETEX @ 9000 v"])
 @pytest.mark.parametrize(
     ("change", "value"), [("DEL @", None), ("FLUSHALL", None), ("SET @ w EX 60", b"w"), ("PUT /map?k=@ w", b"w")]
 )
-def test_renewal_undoes_no_change_of_another_pod(setting, renewal, change, value):
+def test_renewal_or_longer_extension_undoes_no_change_of_another_pod(setting, renewal, change, value):
     cluster = with_session(**SETTINGS[setting])
     behind_a_partition(cluster, change, renewal)
     assert cluster.values(b"cache/k") == [value] * 3
@@ -156,6 +157,7 @@ def test_renewal_undoes_no_change_of_another_pod(setting, renewal, change, value
     "renewal",
     [
         "MULTI; SETEX @ 900 v; SETEX other 900 v; EXEC",
+        "MULTI; SETEX @ 9000 v; SETEX other 900 v; EXEC",
         pytest.param("EVAL redis.call('SETEX',KEYS[1],900,'v') 1 @", marks=needs_lupa),
     ],
 )
@@ -176,11 +178,29 @@ def test_renewal_that_misses_its_majority_undoes_no_delete():
     assert cluster.values(b"cache/k") == [None] * 3
 
 
-@pytest.mark.parametrize(("write", "wait", "value"), [("SETEX @ 900 w", "all", b"w"), ("SETEX @ 900 v", "0", b"v")])
+@pytest.mark.parametrize(
+    ("write", "wait", "value"),
+    [("SETEX @ 900 w", "all", b"w"), ("SETEX @ 900 v", "0", b"v"), ("SETEX @ 500 v", "all", b"v")],
+)
 def test_later_write_still_wins_over_a_delete(write, wait, value):
     cluster = with_session()
     behind_a_partition(cluster, "DEL @", write, wait)
     assert cluster.values(b"cache/k") == [value] * 3
+
+
+@pytest.mark.parametrize(("left", "value"), [(61, None), (60, b"v")])
+def test_rewrite_in_the_last_minute_of_a_value_is_a_write(left, value):
+    cluster = run(f"SET @ v EX {left}", "PING")
+    behind_a_partition(cluster, "DEL @", "SETEX @ 900 v")
+    assert cluster.values(b"cache/k") == [value] * 3
+
+
+def test_longer_extension_by_a_rewrite_is_pushed_even_if_its_client_leaves_before_the_reply():
+    node = with_session().first
+    node.store.outbox.start(wake=lambda: None)
+    keyspace = node.keyspace.replica.recording(node.keyspace.new_write_record(ALL))
+    keyspace.overwrite(b"cache/k", b"v", keyspace.policy_of(b"cache/k").make_attributes(NOON + 9000 * MICROS))
+    assert node.store.outbox.take() == [b"cache/k"]
 
 
 def test_rewrite_during_the_bootstrap_wins_over_a_value_that_the_node_lacks():

@@ -167,6 +167,14 @@ def test_unusable_folder_deletes_no_flag(tmp_path, files, cause):
     assert ([cause in warning for warning in node.warnings], node.api.node.seeds.is_unapplied) == ([True], True)
 
 
+def test_refusal_of_a_folder_advises_no_empty_object(tmp_path):
+    mount_config_map(tmp_path, FLAGS)
+    node = Node(tmp_path)
+    mount_config_map(tmp_path, {"flags.json": b"{}"})
+    assert len(node.flags()) == 3
+    assert node.warnings[0].endswith("keep one of them in the file for one change, or delete them first")
+
+
 @pytest.mark.parametrize(
     ("prepare", "cause"),
     [
