@@ -198,7 +198,7 @@ def test_rewrite_in_the_last_minute_of_a_value_is_a_write(left, value):
 def test_longer_extension_by_a_rewrite_is_pushed_even_if_its_client_leaves_before_the_reply():
     node = with_session().first
     node.store.outbox.start(wake=lambda: None)
-    keyspace = node.keyspace.replica.recording(node.keyspace.new_write_record(ALL))
+    keyspace = node.keyspace.recording(node.services.new_write_record(ALL))
     keyspace.overwrite(b"cache/k", b"v", keyspace.policy_of(b"cache/k").make_attributes(NOON + 9000 * MICROS))
     assert node.store.outbox.take() == [b"cache/k"]
 
