@@ -65,6 +65,8 @@ class Situation(NamedTuple):
     """Whether a peer may have values that no push will bring."""
     nodes: int = 1
     """Number of nodes that divide a share among them."""
+    may_have_fault: bool = False
+    """Whether a new peer is silent, and may yet turn out to be behind a fault. Remembered deletes then don't age."""
 
     @property
     def needs_tombstones(self) -> bool:
@@ -196,7 +198,8 @@ class BlindDeletes:
             self._write_remembered(situation.nodes)
         if not situation.are_reads_open:
             return  # the sync that opens them may still bring older values
-        self._ticks += 1
+        if not situation.may_have_fault:
+            self._ticks += 1
         for share in self._shares:
             with self._table.lock:
                 share.forget_before(self._ticks)

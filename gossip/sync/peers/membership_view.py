@@ -171,6 +171,12 @@ class MembershipView:
         return any(map(_may_run_unreached, self._counting.values()))
 
     @cached_property
+    def doubts_peer(self) -> bool:
+        """Whether requests fail to an address that is too new to tell a pod that starts from one behind a fault."""
+        failing = (peer for peer in self._counting.values() if peer.failures and peer.state is not State.DEAD)
+        return any(not (peer.was_heard or peer.has_left or _may_run_unreached(peer)) for peer in failing)
+
+    @cached_property
     def _counting(self) -> dict[Address, Member]:
         return {address: peer for address, peer in self.peers.items() if peer.state is not State.LEFT} | self.removed
 

@@ -31,7 +31,7 @@ class Excuse(Enum):
     RETURN_FROM_GROUP = GUARANTEES, "A cut-off side of two or more pods has no such protection."
 
     # For a delete that is undone
-    DELETE_BEFORE_PODS_HAVE_MET = MECHANISMS, "A peer that has never answered counts as failing only after 30 s"
+    DELETE_BEFORE_PODS_HAVE_MET = MECHANISMS, "a delete can miss a value at a peer that DNS doesn't list yet"
     END_OF_REMEMBERING_POD = MECHANISMS, "A remembered delete ends with its pod"
     TOO_MANY_BLIND_DELETES = MECHANISMS, "Further deletes of absent keys leave no tombstone"
     PARTITION_OUTLASTS_TOMBSTONE = GUARANTEES, "A deleted key can return after a partition that outlasts its tombstone"

@@ -230,6 +230,22 @@ def test_delete_wins_over_an_older_value_for_ten_seconds(seconds, value):
     assert ((entry := pod.other.get(b"session")) and entry.value) == value
 
 
+@pytest.mark.parametrize(("state", "value"), [(State.UNREACHABLE, None), (State.DEAD, b"ann")])
+@pytest.mark.parametrize("seconds", [20, 100])
+def test_delete_wins_over_the_value_of_a_listed_peer_that_has_never_answered(state, value, seconds):
+    """A refused connection is that of a pod that is about to start, and has no values."""
+    pod, new = Pod(), Address("10.0.0.4", 46747)
+    pod.dns_lists(A, B, new)
+    pod.other.put(b"session", b"ann")
+    assert pod.later().tombstones_of(b"session") == 0
+    for _ in range(seconds):
+        pod.clock.now += 1
+        pod.peers.failed(new, state)
+        pod.pass_seconds(1)
+    pod.receive()
+    assert pod.value_of("session") == value
+
+
 def test_ordinary_miss_leaves_no_tombstone_and_a_later_write_wins():
     pod = Pod()
     assert pod.tombstones_of(b"never", b"later") == 0
