@@ -108,22 +108,22 @@ def test_pod_that_was_paused_over_a_weekend_ends_no_session(pods, release):
 @pytest.mark.parametrize("release", ["new", PREVIOUS_RELEASE])
 def test_pod_without_clients_ends_no_session_and_undoes_no_delete(pods, release, tmp_path):
     small, keys = "--max-store-bytes=64000", [f"session-{number}" for number in range(100)]  # the quotas are 62
-    managed = seed_flag(tmp_path / "flags.json", "flags/old"), "--managed-prefixes=flags/"
+    managed = seed_flag(tmp_path / "flags.json", "flags/kept", "flags/old"), "--managed-prefixes=flags/"
     serving, idle = pair = pods.start(0, release, small), pods.start(1, "new", small, *managed)
     wait_until(lambda: all(pod.is_ready() for pod in pair), 120)
     write(serving, {key: {"value": "v"} for key in [*keys, "token"]})
     renew(serving, keys, 600)
-    wait_until(have_equal_stores(pair, 102))
+    wait_until(have_equal_stores(pair, 103))
     await_syncs(pair)
     pods.gate.max_bytes = 0
     delete(serving, "token")
     renew(serving, keys, DAY)
-    seed_flag(tmp_path / "flags.json", "flags/newer")  # a changed file is no client
+    seed_flag(tmp_path / "flags.json", "flags/kept", "flags/newer")  # a changed file is no client
     wait_until(lambda: idle.get("flags/old", "flags/newer") == b"flags/newer=on\n")
     pods.set_clocks(2400)
-    wait_until(lambda: idle.stats()["entries"] == "2", what="the sessions' expiry")
+    wait_until(lambda: idle.stats()["entries"] == "3", what="the sessions' expiry")
     pods.gate.max_bytes = 2**16
-    wait_until(have_equal_stores(pair, 101))
+    wait_until(have_equal_stores(pair, 102))
     assert [(len(pod.get(*keys).splitlines()), pod.get("token", "flags/old")) for pod in pair] == [(100, None)] * 2
 
 

@@ -89,6 +89,8 @@ class StoreMachine(RuleBasedStateMachine):
                 self.latest = max(self.wall, self.latest + 1)
                 self.issued.add(self.latest)
                 self.model[key] = Entry(self.latest, ORIGIN, None)
+        if chosen - present:  # the blind deletes share a timestamp
+            self.latest = max(self.wall, self.latest + 1)
 
     @rule(items=st.lists(st.tuples(keys, entries), max_size=6))
     def apply(self, items: Items) -> None:

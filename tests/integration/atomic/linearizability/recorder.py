@@ -1,5 +1,6 @@
 """Runs a plan against Redis ports, with a thread and a connection for each client, and records the history."""
 
+import math
 import threading
 import time
 import uuid
@@ -9,7 +10,7 @@ from contextlib import ExitStack, suppress
 
 from tests.integration.atomic.linearizability.history import History, Operation, Outcome
 from tests.integration.atomic.linearizability.model import KEYS, SCRIPTS, Command, Transaction, keys_of
-from tests.integration.atomic.linearizability.workloads import TTL_STEP_SECONDS, Plan, Request
+from tests.integration.atomic.linearizability.workloads import Plan, Request
 from tests.support.resp import connected
 
 _OUTCOME_OF_ERROR = {
@@ -94,13 +95,13 @@ def _normalize(reply: object) -> object:
 
 
 def _answered(operation: Operation, reply: object, end: float) -> Operation:
-    """Returns the operation with its reply and outcome. Sorts hashes and sets, and rounds a TTL to its step."""
+    """Returns the operation with its reply and outcome. Sorts hashes and sets, and rounds a TTL to a power of two."""
     name = operation.command[0]
     outcome = _OUTCOME_OF_ERROR.get(reply, Outcome.ANSWERED)
     if isinstance(operation.command, Transaction) and isinstance(reply, tuple) and {*reply} == {"-LOADING"}:
         outcome = Outcome.REFUSED
     elif name == "TTL" and isinstance(reply, int) and reply > 0:
-        reply = round(reply / TTL_STEP_SECONDS) * TTL_STEP_SECONDS
+        reply = 2 ** round(math.log2(reply))
     elif name == "HGETALL" and isinstance(reply, tuple):
         reply = tuple(sorted(zip(reply[::2], reply[1::2], strict=True)))
     elif name == "SMEMBERS" and isinstance(reply, tuple):

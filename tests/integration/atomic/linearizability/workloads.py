@@ -11,8 +11,9 @@ from tests.integration.atomic.linearizability.model import KEYS, Command, Transa
 
 CLIENTS = 6
 COMMANDS_PER_CLIENT = 5
-TTL_STEP_SECONDS = 10_000
-"""Each TTL is a multiple of this. So no key expires, and a reply to TTL rounds to the TTL that was set."""
+_TTLS = [2**exponent for exponent in range(8, 30)]
+"""Seconds. No key expires, and a reply to TTL rounds to the TTL that was set. A longer TTL is at least twice as long,
+so no command is a renewal, which Guarantees exempts: other pods may report the older TTL for a quarter of a second."""
 
 _PIPELINE_SHARE = 0.2
 _THINK_SECONDS = (0.0, 0.0, 0.001, 0.003, 0.01)
@@ -46,6 +47,7 @@ class _Arguments:
         self._rng = rng
         self._keys = keys
         self._numbers = rng.sample(range(1, 1000), 999)
+        self._ttls = rng.sample(_TTLS, len(_TTLS))
         self.owners = ["nobody"]
         """The values of the SET NX commands so far."""
 
@@ -59,7 +61,16 @@ class _Arguments:
         return str(self._numbers.pop() * 1000)
 
     def ttl(self) -> str:
-        return str(self._numbers.pop() * TTL_STEP_SECONDS)
+        return str(self._ttls[-1])
+
+    def draw(self, choices: "Callable[[_Arguments], list[Command]]") -> Command:
+        """Returns one of the choices. There are few TTLs, so only the chosen command uses one up."""
+        command = self.choice(choices(self))
+        if self.ttl() in str(command):
+            if len(self._ttls) == 1:
+                return self.draw(choices)
+            self._ttls.pop()
+        return command
 
 
 def _strings(new: _Arguments) -> list[Command]:
@@ -206,7 +217,7 @@ def plan(seed: int) -> Plan:
     workload = WORKLOADS[name]
     keys = KEYS[: rng.choice(workload.key_counts)]
     arguments = _Arguments(rng, keys)
-    requests = [_requests(rng, lambda: rng.choice(workload.choices(arguments))) for _ in range(CLIENTS)]
+    requests = [_requests(rng, lambda: arguments.draw(workload.choices)) for _ in range(CLIENTS)]
     return Plan(f"{name}, seed {seed}", requests, [(read, key) for key in keys for read in (workload.read, "TTL")])
 
 
