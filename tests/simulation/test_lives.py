@@ -44,13 +44,16 @@ FOUND_BY = {
 NEEDS_ROAMING = {"no_blind_deletes", "no_remembered_deletes", "rewrite_is_a_write"}
 
 RARE_LIVES = {
-    583: "needless verdict",  # a pod on a slow link turns stale for a new pod that has copied its stale peer
+    766: "empty start",  # a pod copies an incomplete map in the 20 ms in which a peer turns ready; the maps then merge
     901: "needless verdict",  # a stale pod turns stale once more within the same sync, and removes nothing more
+    1161: "needless verdict",  # as 901, after a pause of 1,000 s
     1281: "resurrection",  # a clock that was set back has made the map look like another one to two paused pods
     1491: "resurrection",  # two pods turn stale together, and get the value back from a new pod that has copied it
+    1712: "undone delete",  # a map of 64 KB has no room left for the blind tombstone when the pod notices the fault
+    1716: "empty start",  # a pod has already given up its copy when its stale peer turns ready; the maps then merge
 }
-"""The lives that meet a limit of "Stale nodes" or "Wrong clocks" in Mechanisms, in a way that `checks.py` can't
-follow. Each but the first has TOMBSTONE_TTL=10."""
+"""The lives that meet a race, or a limit in Mechanisms, in a way that the checks can't follow. Those with a
+resurrection have TOMBSTONE_TTL=10."""
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))

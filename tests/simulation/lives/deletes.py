@@ -106,7 +106,9 @@ class Deletes:
 
     def _has_just_deleted(self, sidecar, delete):
         pod, at = delete.unaware_pod
-        return pod is sidecar and self._timeline.now - max(at, sidecar.resumed_at) <= REMEMBERED_SECONDS
+        # A pod that has waited for a successor in vain has passed nothing on since it was deleted.
+        ended_at = self._timeline.now if sidecar.successor else min(self._timeline.now, sidecar.pod.deleted_at)
+        return pod is sidecar and ended_at - max(at, sidecar.resumed_at) <= REMEMBERED_SECONDS
 
     def check_reads(self):
         """Reads each deleted key. Call this when the pods have one map."""
