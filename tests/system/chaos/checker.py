@@ -2,6 +2,7 @@
 
 - Convergence: all nodes end with the same entries.
 - Integrity: an entry has the key, the value and the node ID of a requested write, and a timestamp belongs to one write.
+  Only memcached clients' deletes may share one, because they are atomic commands, which run in groups.
 - Durability: a write survives while a process that had it lives. A process that stops hands over what it had before,
   and all its own writes; from then on its successor counts. What only killed processes had may be lost.
 - Confirmed writes: what n peers confirmed survives while fewer than n of the processes that were up, or their
@@ -306,11 +307,13 @@ def _unrequested_entries(history: History, contents: Contents) -> Iterator[str]:
 
 def _shared_timestamps(history: History, contents: Contents) -> Iterator[str]:
     known: dict[Timestamp, tuple[bytes, Entry]] = {}
+    atomic_deletes = {(event.key, None) for event in history if isinstance(event, CacheWrite) and event.value is None}
     for key, entry in _all_entries(history, contents):
         other_key, other = known.setdefault(timestamp_of(entry), (key, entry))
         # Nodes add attributes when an entry replaces another one, and remove the value when it expires.
         same = other.value == entry.value or (entry.attributes and None in (other.value, entry.value))
-        if other_key != key or not same:
+        is_one_group = {(key, entry.value), (other_key, other.value)} <= atomic_deletes
+        if (other_key != key or not same) and not is_one_group:
             writes = f"{_show_key(other_key)} as {_show(other)}, {_show_key(key)} as {_show(entry)}"
             yield f"two writes have one timestamp: {writes}"
 

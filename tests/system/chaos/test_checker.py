@@ -398,6 +398,14 @@ def test_cache_entry_may_be_evicted() -> None:
     assert check(history, {A: {b"k": CACHED_ONE}, B: {}}) == ["k differs: b'one'@100/a at a, nothing at b"]
 
 
+def test_only_deletes_of_memcached_clients_share_a_timestamp() -> None:
+    history, tombstone = [CacheWrite(A, b"k", None), CacheWrite(A, b"other", None)], Entry(100, A, None)
+    assert check(history, {A: {b"k": tombstone, b"other": tombstone}}) == []
+    assert check([*history, CacheWrite(A, b"k", b"one")], {A: {b"k": CACHED_ONE, b"other": tombstone}}) == [
+        "two writes have one timestamp: k as b'one'@100/a, other as None@100/a"
+    ]
+
+
 def test_cached_value_that_no_client_wrote_under_this_key() -> None:
     history = [CacheWrite(A, b"other", b"one"), CacheRead(b"k", b"one")]
     assert check(history, final(None, A, B)) == ["k was read as b'one', which was never written"]
