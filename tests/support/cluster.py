@@ -62,6 +62,15 @@ def are_in_sync(nodes: Sequence[RunningNode]) -> bool:
     return counts == [len(nodes) - 1] * len(nodes)
 
 
+def syncs_succeed(nodes: Sequence[RunningNode]) -> bool:
+    """Returns whether each node's latest sync with each other node has succeeded.
+
+    Unlike `are_in_sync`, this also holds during steady writes, when some renewals are always on their way.
+    """
+    counts = [requests.get(f"{node.url}/peers", timeout=5).json()["inSync"] for node in nodes]
+    return counts == [len(nodes) - 1] * len(nodes)
+
+
 def know_each_other(nodes_by_address: Mapping[str, RunningNode]) -> bool:
     """Returns whether each node has the peer addresses of all others in its membership, so that writes wait for them.
 

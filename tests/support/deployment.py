@@ -2,7 +2,7 @@
 
 import signal
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -14,10 +14,20 @@ from tests.support.ports import free_ports
 
 
 class Deployment(ExitStack):
-    """Runs its `nodes` for a `with` block. All get `flags`, and the first one also `first_flags`."""
+    """Runs its `nodes` for a `with` block. All get `flags`, and the first one also `first_flags`.
 
-    def __init__(self, *flags: str, first_flags: tuple[str, ...] = (), root: Path = ROOT) -> None:
+    The start and each fault end once the nodes are ready, and `in_sync` holds for them.
+    """
+
+    def __init__(
+        self,
+        *flags: str,
+        first_flags: tuple[str, ...] = (),
+        root: Path = ROOT,
+        in_sync: Callable[[Sequence[RunningNode]], bool] = are_in_sync,
+    ) -> None:
         super().__init__()
+        self._in_sync = in_sync
         self._flags = [(*flags, *first_flags), flags, flags]
         self._root = root
         (self._peer_port,) = free_ports(1)
@@ -72,7 +82,7 @@ class Deployment(ExitStack):
         return not self.nodes[number].stats()["notReadyBecause"]
 
     def _wait_until_healthy(self) -> None:
-        wait_until(lambda: all(map(self._is_ready, range(3))) and are_in_sync(self.nodes), 90, "ready nodes in sync")
+        wait_until(lambda: all(map(self._is_ready, range(3))) and self._in_sync(self.nodes), 90, "ready nodes in sync")
 
     @contextmanager
     def killed(self, number: int) -> Iterator[None]:

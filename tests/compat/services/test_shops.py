@@ -18,7 +18,9 @@ from tests.compat.services.shops import (
     get,
     spring,
 )
+from tests.support.cluster import are_in_sync, syncs_succeed
 from tests.support.deployment import Deployment
+from tests.support.nodes import wait_until
 from tests.support.programs import redis_server
 
 pytestmark = [pytest.mark.cpu, pytest.mark.early]
@@ -57,7 +59,7 @@ def command(kind: str, tmp_path_factory: pytest.TempPathFactory) -> Command:
 @pytest.fixture(scope="module")
 def deployment(kind: str) -> Iterator[Deployment]:
     """Three nodes with room for a hundred pages, anew for each `kind`."""
-    with Deployment("--max-store-bytes=1Mi") as deployment:
+    with Deployment("--max-store-bytes=1Mi", in_sync=syncs_succeed) as deployment:
         yield deployment
         assert [node.log for node in deployment.nodes if "Traceback" in node.log] == []
 
@@ -137,6 +139,7 @@ def test_requests_wait_for_a_killed_sidecar(shops: Services, deployment: Deploym
         users.await_rounds()
     assert users.wrong_answers == []
     assert bool(users.failures) == (kind == "jedis"), users.failures
+    wait_until(lambda: are_in_sync(deployment.nodes), 90, "equal maps")
 
 
 def test_other_pods_serve_beside_a_hung_one(shops: Services, deployment: Deployment) -> None:
@@ -145,6 +148,7 @@ def test_other_pods_serve_beside_a_hung_one(shops: Services, deployment: Deploym
             users.await_rounds()
         users.await_rounds()
     assert (users.failures, users.wrong_answers) == ([], [])
+    wait_until(lambda: are_in_sync(deployment.nodes), 90, "equal maps")
 
 
 def test_rollout_fails_no_request(shops: Services, deployment: Deployment) -> None:
