@@ -8,7 +8,7 @@ import math
 from urllib.parse import quote
 
 import pytest
-from hypothesis import example, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 from gossip.config.settings import SETTINGS, Setting, SettingError, load_settings
@@ -59,6 +59,7 @@ def read(field: str, flags: dict[str, str], environ: dict[str, str]) -> tuple[ob
         return getattr(load_settings(flags, environ), field), ""
     except SettingError as error:
         sentence = str(error)
+    assume("give each a port of its own" not in sentence)  # a valid number, but another setting's default
     assert " is not allowed: give " in sentence
     assert "\n" not in sentence
     return None, sentence

@@ -5,6 +5,7 @@ and in a transaction; on an empty and on a full map. The reference is a single c
 """
 
 import http.client
+import math
 import re
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -88,7 +89,12 @@ def filled(cluster: Cluster, is_full: bool) -> Iterator[None]:
 
 
 def contents(cluster: Cluster, path: Path) -> dict[bytes, tuple]:
-    """Returns the first node's values with their attributes. Asserts that the peers have them, if writes wait."""
+    """Returns the first node's values with their attributes. Asserts that the peers have them, if writes wait.
+
+    Renewals don't wait, so the peers first get those that the node has queued.
+    """
+    for batch in cluster.first.sync.replicator.renewals.take(until=math.inf):
+        share(cluster, [*batch.keys])
     maps = [
         {
             key: (entry.value, entry.expires_at, entry.content_type, entry.client_flags, entry.is_evictable)
@@ -183,7 +189,7 @@ def test_reference_has_the_replies_of_redis(dialogue: dict[str, object]) -> None
     assert {line: reference["; ".join(lines[:count])][0] for count, line in enumerate(lines, 1)} == dialogue
 
 
-@pytest.mark.ordinary_cases("3-all-full", "3-0-empty", "1-all-empty")
+@pytest.mark.ordinary_cases("3-all-full", "3-all-empty", "3-0-empty", "1-all-empty")
 @pytest.mark.slow
 @empty_and_full
 @in_each_cluster

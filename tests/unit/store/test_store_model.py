@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from gossip.clock import HybridClock
+from gossip.store.entries.attributes import blind_mark_of, encode_blind_mark
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.errors import StoreDraining, StoreFull
 from gossip.store.merge import newest
@@ -37,6 +38,8 @@ class StoreMachine(RuleBasedStateMachine):
         self.store = Store(ORIGIN, HybridClock(lambda: self.wall), LIMITS)
         self.store.expiry.purge_tombstones = lambda: None  # the model has no tombstone GC
         self.model: dict[bytes, Entry] = {}
+        self.remembered: dict[bytes, int] = {}
+        """The timestamp of each delete that has found no value, until an older value arrives."""
         self.latest = 0
         self.draining = False
         self.issued: set[int] = set()
@@ -91,11 +94,15 @@ class StoreMachine(RuleBasedStateMachine):
                 self.model[key] = Entry(self.latest, ORIGIN, None)
         if chosen - present:  # the blind deletes share a timestamp
             self.latest = max(self.wall, self.latest + 1)
+            self.remembered |= dict.fromkeys(chosen - present, self.latest)
 
     @rule(items=st.lists(st.tuples(keys, entries), max_size=6))
     def apply(self, items: Items) -> None:
         news = stale = 0
         refused: dict[str, int] = defaultdict(int)
+        for key, entry in items:
+            if entry.value is not None and entry.stamp < self.remembered.get(key, 0):
+                self.write_blind_tombstone(key, self.remembered.pop(key))
         for key, entry in items:
             reason = self.refusal(key, entry)
             if reason == "stale":
@@ -111,6 +118,15 @@ class StoreMachine(RuleBasedStateMachine):
         assert [(kind, count) for kind, _, count in merged.faults()] == [
             (f"entry refused, {reason}", count) for reason, count in refused.items()
         ]
+
+    def write_blind_tombstone(self, key: bytes, stamp: int) -> None:
+        old, last_delete = self.model.get(key), 0
+        if old and old.stamp >= stamp:
+            return
+        if old and old.value is None:
+            mark = blind_mark_of(old.attributes)
+            last_delete = old.stamp if mark is None else mark
+        self.model[key] = Entry(stamp, ORIGIN, None, encode_blind_mark(last_delete))
 
     def refusal(self, key: bytes, entry: Entry) -> str | None:
         old = self.model.get(key)
