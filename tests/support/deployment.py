@@ -125,7 +125,14 @@ class Deployment(ExitStack):
         hosts, nodes = [old_host, *self._hosts], [old, *self.nodes]
         by_address = {f"{host}:{self._peer_port}": node for host, node in zip(hosts, nodes, strict=True)}
         wait_until(lambda: know_each_other(by_address), 90, "nodes that know each other")
+        _await_new_sync(self.nodes[number])  # on loopback, only a sync brings the writes from before the peers knew it
         yield self.nodes[number]
         old.process.terminate()
         old.process.wait(60)
         self._publish(*self._hosts)
+
+
+def _await_new_sync(node: RunningNode) -> None:
+    """Waits until the node has finished a sync that it began after this call."""
+    before = int(node.stats()["nOutSyncs"])
+    wait_until(lambda: int(node.stats()["nOutSyncs"]) >= before + 2, 90, "a new sync")  # one may be running already
