@@ -86,7 +86,7 @@ def test_skipped_step_loses_no_key_and_is_logged(configuration, steps):
         deployment.reconfigure(*flags)
         nodes = [*deployment.nodes]
         for number, old in enumerate(nodes[:3]):
-            with deployment.replaced(number) as new:
+            with deployment.replaced(number, can_call_peers=False) as new:
                 nodes.append(new)
                 wait_until(lambda: any(ADVICE in node.log for node in nodes), what="the advice in a log")
                 keys += [f"new-{number}", f"old-{number}"]

@@ -115,7 +115,7 @@ class Deployment(ExitStack):
         return self._start(-1)
 
     @contextmanager
-    def replaced(self, number: int) -> Iterator[RunningNode]:
+    def replaced(self, number: int, can_call_peers: bool = True) -> Iterator[RunningNode]:
         """Yields a ready node at a new address, and stops the old one after the block, as a rollout does."""
         old, old_host = self.nodes[number], self._hosts[number]
         self._hosts[number], self._ports[number] = next(self._new_hosts), free_ports(2)
@@ -125,7 +125,8 @@ class Deployment(ExitStack):
         hosts, nodes = [old_host, *self._hosts], [old, *self.nodes]
         by_address = {f"{host}:{self._peer_port}": node for host, node in zip(hosts, nodes, strict=True)}
         wait_until(lambda: know_each_other(by_address), 90, "nodes that know each other")
-        _await_new_sync(self.nodes[number])  # on loopback, only a sync brings the writes from before the peers knew it
+        if can_call_peers:  # on loopback, only a sync brings the writes from before the peers knew the node
+            _await_new_sync(self.nodes[number])
         yield self.nodes[number]
         old.process.terminate()
         old.process.wait(60)
