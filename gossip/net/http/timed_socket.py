@@ -29,9 +29,6 @@ _READ, _WRITE = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)
 _MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
 """The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
 
-_PIPELINE_BYTES = 32 * 1024
-"""A client with this much unread input behind a blocked response seems to send without reading. A full receive buffer
-holds at least twice as much."""
 _PIPELINE_POLL_SECONDS = 0.2
 
 _SILENT_MILLISECONDS = struct.Struct("52xI")
@@ -172,15 +169,16 @@ class TimedSocket:
         with self._closing:
             self.socket.close()
 
-    def _peek(self, count: int = 1) -> bytes:
-        return socket.socket.recv(self.socket, count, socket.MSG_PEEK)  # `SSLSocket.recv` can't peek
+    def _peek(self) -> bytes:
+        return socket.socket.recv(self.socket, 1, socket.MSG_PEEK)  # `SSLSocket.recv` can't peek
 
     def _await_room_or_pipeline(self, deadline: MonotonicSeconds) -> None:
         """Blocks until the socket is writable, or lifts its limit on unsent bytes for a client that pipelines.
 
-        Such a client reads only when it has sent all requests, so each side would wait for the other.
+        Such a client reads only when it has sent all requests, so each side would wait for the other. Any unread
+        input counts, because the last few bytes of a large packet can keep the receive window closed.
         """
-        while not self._has_pipeline():
+        while not self.has_input():
             try:
                 self._await(_WRITE, min(deadline, time.monotonic() + _PIPELINE_POLL_SECONDS))
                 return
@@ -189,12 +187,6 @@ class TimedSocket:
                     raise
         limit_unsent_bytes(self.socket, SYSTEM_DEFAULT)
         self._limits_unsent = False
-
-    def _has_pipeline(self) -> bool:
-        try:
-            return len(self._peek(_PIPELINE_BYTES)) == _PIPELINE_BYTES
-        except BlockingIOError:
-            return False
 
     def _check_lifetime(self) -> None:
         if time.monotonic() >= self.ends_at:

@@ -108,3 +108,12 @@ def test_http_pipeline_of_many_small_writes_gets_all_responses(node):
     with connect(node.client_port) as client:
         client.sendall(http("PUT /map/a", b"v" * 2000) * 20_000)
         read_until(client, b"HTTP/1.1 20", 20_000)
+
+
+def test_http_pipeline_goes_on_if_only_one_short_request_has_arrived(node):
+    """The kernel may admit no more: a few unread bytes of a large packet can keep the receive window closed."""
+    with connect(node.client_port) as client:
+        client.sendall(READS["client_port"] * 20)
+        assert_send_queue_stays_small(client, node)
+        client.sendall(http("PUT /map/a", b"1"))
+        wait_until(lambda: node.get("a") == b"a=1\n", 15, "the write behind the unread responses")
