@@ -17,7 +17,7 @@ from gossip.config.shared_settings import SHARED_SETTINGS
 from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
-from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED
+from gossip.frontends.redis.commands.unsupported import DEBUGGING_ALTERNATIVES, NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
 from gossip.keyspace.needed_acks import AWAITED_KINDS, WriteKind
@@ -142,6 +142,11 @@ def refused_commands() -> Table:
     return [("commands", "error", "reason"), *((_as_code(names), *refusal) for refusal, names in groups.items())]
 
 
+def debugging_commands() -> Table:
+    """Returns what to use in place of each of Redis' debugging commands."""
+    return [("command", "instead"), *((f"`{name.decode()}`", text) for name, text in DEBUGGING_ALTERNATIVES.items())]
+
+
 def tables() -> dict[str, Table]:
     """Returns each table by its name."""
     near = [(f"`{limit.label}`", limit.subject, limit.remedy) for limit in Limit]
@@ -156,6 +161,7 @@ def tables() -> dict[str, Table]:
         "metrics": metrics(),
         "Redis commands": redis_commands(),
         "refused Redis commands": refused_commands(),
+        "debugging Redis commands": debugging_commands(),
     }
 
 

@@ -25,7 +25,7 @@ from gossip.frontends.redis.commands.arguments import parse_integer
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.oversized import discard_outdated
 from gossip.frontends.redis.commands.spec import FIRST_ARG, Args, CommandSpec, InTransaction
-from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED, is_probe
+from gossip.frontends.redis.commands.unsupported import NEWER_THAN_REDIS_7, UNSUPPORTED, is_probe, with_alternative
 from gossip.frontends.redis.dispatch import CommandRunner
 from gossip.frontends.redis.multi import TransactionRunner
 from gossip.frontends.redis.resp.parser import OversizedCommand, RedisParser, Request, parse_get, parse_one
@@ -167,7 +167,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
         """Returns the error for a command that is not in the command table, given its name in upper case."""
         shown = name[:50].decode("ascii", "backslashreplace")
         if name not in UNSUPPORTED:
-            return CommandError(f"ERR unknown command '{shown}'", is_reported=not is_probe(name, has_args))
+            error = with_alternative(f"ERR unknown command '{shown}'", name)
+            return CommandError(error, is_reported=not is_probe(name, has_args))
         self._call.label = name.decode().lower()
         if name in NEWER_THAN_REDIS_7:
             return CommandError(f"ERR unknown command '{shown}', because {UNSUPPORTED[name]}", is_reported=True)

@@ -7,7 +7,7 @@ from gossip.frontends.connection.port import Port
 from gossip.frontends.redis.commands.arguments import check_pattern
 from gossip.frontends.redis.commands.database import Database
 from gossip.frontends.redis.commands.info import VERSION, find_settings, render_info
-from gossip.frontends.redis.commands.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING
+from gossip.frontends.redis.commands.unsupported import CLIENT_CACHING, NO_CLIENT_CACHING, with_alternative
 from gossip.frontends.redis.resp.replies import (
     OK,
     CommandError,
@@ -200,7 +200,8 @@ class Session:
         elif action in CLIENT_CACHING:
             raise Unsupported(NO_CLIENT_CACHING)
         elif action not in (b"SETINFO", b"NO-EVICT", b"NO-TOUCH"):
-            raise CommandError(f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT")
+            error = f"ERR unknown subcommand '{action[:50].decode(errors='replace')}' of CLIENT"
+            raise CommandError(with_alternative(error, b"CLIENT " + action))
         return OK
 
     def info(self, *sections: bytes) -> Reply:

@@ -14,7 +14,7 @@ from gossip.frontends.redis.commands.unsupported import (
 
 _OF_OPERATORS = {name.decode().lower() for name in PROBES} | {
     *("bgrewriteaof", "bgsave", "lastsave", "save", "shutdown"),
-    *("commandlog", "debug", "hotkeys", "lolwut", "monitor", "object", "pfdebug", "pfselftest"),
+    *("commandlog", "debug", "hotkeys", "lolwut", "object", "pfdebug", "pfselftest"),
     *("asking", "failover", "psync", "replconf", "replicaof", "slaveof", "sync"),
     *("dump", "migrate", "restore", "restore-asking", "function|dump", "function|list", "function|stats"),
     "hpttl",  # `import` sends it; an application that does so also sets the TTLs, with a refused command

@@ -61,9 +61,23 @@ CLIENT_CACHING = (b"TRACKING", b"CACHING")
 """The subcommands of CLIENT that are refused with the message `NO_CLIENT_CACHING`."""
 NO_CLIENT_CACHING = "Gossipcar has no client-side caching; turn it off, as each read is local anyway"
 
-PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
-"""Commands with which clients and monitoring tools probe a server. The tools work without them, so these commands get
-the error for an unknown command, and are not logged or counted as refusals."""
+PROBES = frozenset(b"ACL CLUSTER LATENCY MEMORY MODULE MONITOR READONLY READWRITE ROLE SENTINEL SLOWLOG".split())
+"""Commands with which clients, monitoring tools and operators probe a server. Applications work without them, so these
+commands get the error for an unknown command, and are not logged or counted as refusals."""
+
+DEBUGGING_ALTERNATIVES = {
+    b"MONITOR": "set ACCESS_LOG=on, and read each command in the node's log",
+    b"SLOWLOG": (
+        "see the metric gossipcar_redis_command_duration_seconds, or set ACCESS_LOG=on to log each command's time"
+    ),
+    b"CLIENT LIST": "use INFO clients to count the connections, or set ACCESS_LOG=on to log each command's client",
+}
+"""What to use in place of Redis' debugging commands, by the command's name in upper case."""
+
+
+def with_alternative(error: str, name: bytes) -> str:
+    """Returns the error for an unknown command, named in upper case, with its alternative if it is for debugging."""
+    return f"{error}; {DEBUGGING_ALTERNATIVES[name]}" if name in DEBUGGING_ALTERNATIVES else error
 
 
 def is_probe(name: bytes, has_args: bool) -> bool:
