@@ -33,8 +33,13 @@
 {{- end -}}
 {{- with include "gossipcar.unknownValues" .root }}{{ $_ := set $env "UNKNOWN_CHART_VALUES" . }}{{ end -}}
 {{- $derived := include "gossipcar.derivedSettings" .root | fromJson -}}
-{{- /* Helm runs hooks before it creates the seed's ConfigMap. A pod waits only for the volumes that it mounts. */ -}}
-{{- if .isHook }}{{ $derived = omit $derived "SEED_FILE" "SEED_PREFIX" "MANAGED_PREFIXES" }}{{ end -}}
+{{- /*
+Helm runs hooks before it creates the ConfigMap of `seedFile`. A pod waits only for the volumes that it mounts.
+A hook keeps the SEED_FILE in `env`, so it then needs that file's prefixes, too.
+*/ -}}
+{{- if and .isHook $derived.SEED_FILE -}}
+  {{- $derived = omit $derived "SEED_FILE" "SEED_PREFIX" "MANAGED_PREFIXES" -}}
+{{- end -}}
 {{- $env = mergeOverwrite $env ($values.env | default dict) $derived .env -}}
 {{- /*
 The node's default policy is fully strict only with both Services. Without the ready Service, a node whose Service is

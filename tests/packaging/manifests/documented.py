@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import yaml
+
 from tests.packaging.docs.kubernetes_api import merge
 from tests.packaging.docs.markdown import EXAMPLES, README, text_of
 from tests.packaging.manifests.manifest import KUSTOMIZE, Document, Manifest, parse, render
@@ -33,7 +35,8 @@ KUSTOMIZATION, DEPLOYMENT = blocks("yaml", KUSTOMIZE_PAGE)
 HELM_SETUP, HELM_PROOF = (commands(HELM_PAGE, word) for word in ("helm install", "doctor"))
 HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
 HELM_MONITORING, HELM_LABELS = blocks("yaml", HELM_PAGE)
-HELM_SEED, BLOCK_SEED = blocks("yaml", FLAGS_PAGE)
+HELM_SEED, *HELM_SEED_FOLDER = blocks("yaml", text_of("use/flags#with-helm"))
+BLOCK_SEED, KUSTOMIZE_SEED = blocks("yaml", text_of("use/flags#without-helm"))
 HELM_HOOK = '{{ include "gossipcar.seedHook" . }}\n'
 """A template with the seed hook, which only the library chart of 0.15 renders."""
 (HELM_FLAGS,) = blocks("json", FLAGS_PAGE)
@@ -106,6 +109,23 @@ def copy_example_chart(folder: Path, name: str = "shop") -> str:
     shutil.copytree(EXAMPLE_CHART / "templates", folder / "templates")
     shutil.copy(EXAMPLE_CHART / "flags.json", folder)
     return str(folder)
+
+
+def paste_seed_folder(chart: Path) -> None:
+    """Changes a copy of the example chart as Flags says for a ConfigMap with one key for each flag."""
+    values, variable, volume = HELM_SEED_FOLDER
+    path, volumes = chart / "values.yaml", '{{- include "gossipcar.volumes" . | nindent 8 }}\n'
+    path.write_text(re.sub(r"  seedFile: .*\n  managedPrefixes: .*\n", values, path.read_text()) + variable)
+    edit(chart / "templates" / "deployment.yaml", volumes, volumes + volume)
+
+
+def with_generated_flags(kustomization: str) -> str:
+    """Returns the page's kustomization, changed as Flags says for a generated ConfigMap."""
+    document = yaml.safe_load(kustomization)
+    patch = document["patches"][-1]
+    deployment = yaml.safe_load(patch["patch"])
+    patch["patch"] = yaml.safe_dump({**deployment, "spec": merge(deployment["spec"], *parse(BLOCK_SEED))})
+    return f"# kustomization.yaml\n{yaml.safe_dump(document)}{KUSTOMIZE_SEED}"
 
 
 def write_chart(folder: Path, template: str = HELM_TEMPLATE, values: str = HELM_VALUES, name: str = "shop") -> str:

@@ -18,8 +18,12 @@ from tests.packaging.manifests.documented import (
     KUSTOMIZATION,
     KUSTOMIZE_PREFIXES,
     commands,
+    copy_example_chart,
+    edit,
     paste_block,
+    paste_seed_folder,
     render_example,
+    with_generated_flags,
     write_chart,
 )
 from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, kubectl_or_skip, parse
@@ -59,16 +63,42 @@ def test_node_gets_the_prefixes_of_the_page_on_sessions(install, tmp_path):
     assert (environ["CACHE_PREFIXES"], environ["CLIENT_PORT"]) == ("db1:,cache/", "80")
 
 
-def test_block_mounts_the_seed_file_where_the_node_reads_it():
+def block_with_seed_folder(_folder):
     documents = paste_block(workload())
     documents[0]["spec"] = merge(documents[0]["spec"], *parse(BLOCK_SEED))
-    manifest = Manifest(documents)
+    return Manifest(documents)
+
+
+def chart_with_seed_folder(folder, sidecar="gossipcar.sidecar"):
+    chart = copy_example_chart(folder)
+    paste_seed_folder(folder)
+    parse((folder / "values.yaml").read_text())  # refuses a doubled key, of which Helm would silently take the last
+    edit(folder / "templates" / "deployment.yaml", "gossipcar.sidecar", sidecar)
+    return Manifest([*filter(None, parse(helm("template", "live", chart)))])
+
+
+def hook_with_seed_folder(folder):
+    return chart_with_seed_folder(folder, "gossipcar.hookSidecar")
+
+
+def kustomization_with_seed_folder(folder):
+    (folder / "flags.env").write_text("beta=true\n")
+    return render_example(folder, with_generated_flags(KUSTOMIZATION))
+
+
+@pytest.mark.parametrize(
+    "install", [block_with_seed_folder, chart_with_seed_folder, hook_with_seed_folder, kustomization_with_seed_folder]
+)
+def test_config_map_of_flags_is_mounted_where_the_node_reads_it(install, tmp_path):
+    manifest = install(tmp_path)
     assert manifest.schema_errors(VERSIONS[:1]) == []
     assert commands(FLAGS_PAGE, "configmap")[0].startswith("kubectl create configmap shop-flags --from-env-file=")
-    assert manifest.environ["MANAGED_PREFIXES"] == manifest.environ["SEED_PREFIX"] == "flags/"
-    (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": "shop-flags"}]
-    (folder,) = [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume]
-    assert manifest.environ["SEED_FILE"] == folder
+    settings = [manifest.environ.get(name) for name in ("SEED_FILE", "SEED_PREFIX", "MANAGED_PREFIXES", "REDIS_PORT")]
+    assert settings == ["/etc/flags", "flags/", "flags/", "6379"]
+    generated = [each["metadata"]["name"] for each in manifest.documents if each["kind"] == "ConfigMap"]
+    (name,) = generated or ["shop-flags"]
+    (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": name}]
+    assert [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume] == ["/etc/flags"]
 
 
 @pytest.mark.parametrize(

@@ -106,7 +106,9 @@ def test_each_snippet_of_the_manual_is_pasted():
     found = {block for page in PAGES for block in blocks("yaml", page.read_text())}
     whole_files = {block for block in found if "apiVersion: " in block and not block.startswith(" ")}
     installs = {documented.BLOCK, KUSTOMIZATION, documented.HELM_MONITORING}
-    assert found - whole_files - installs == {snippet for snippet, _, _ in SNIPPETS.values()}
+    in_test_optional_settings = {*documented.HELM_SEED_FOLDER, documented.KUSTOMIZE_SEED}
+    pasted = {snippet for snippet, _, _ in SNIPPETS.values()}
+    assert found - whole_files - installs - in_test_optional_settings == pasted
 
 
 def test_ready_service_selects_the_pods_at_the_place_that_upgrading_names(tmp_path):

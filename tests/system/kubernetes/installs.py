@@ -10,7 +10,7 @@ from tests.packaging.manifests.manifest import helm
 from tests.system.kubernetes.application import PROGRAM, Application
 from tests.system.kubernetes.images import PUBLISHED
 
-_APP = {
+APP = {
     "name": "app",
     "image": PUBLISHED,
     "command": ["python", "-c", PROGRAM],
@@ -27,6 +27,12 @@ for start in range(0, len(commands), 1000):
         reply = replies.readline()
         print((replies.readline() if reply[:1] == b"$" and reply[1:2] != b"-" else reply).decode().strip())
 """
+
+
+def replace_application(chart: Path, container: dict) -> None:
+    """Puts a container in place of the greeter, in a copy of the example chart."""
+    template = chart / "templates" / "deployment.yaml"
+    template.write_text(f"{template.read_text().partition(' containers:')[0]} containers: [{json.dumps(container)}]\n")
 
 
 class Install:
@@ -66,7 +72,7 @@ class Block(Install):
 
     def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "", cpu_limit: str = "") -> None:
         """`waits` is WAIT_FOR_SUCCESSOR; empty leaves it unset."""
-        template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [_APP]}}
+        template = {"metadata": {"labels": {"app": self.name}}, "spec": {"containers": [APP]}}
         spec = {"replicas": 3, "selector": {"matchLabels": {"app": self.name}}, "template": template}
         deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": self.name}, "spec": spec}
         documents = paste_block(deployment, self.name)
@@ -89,8 +95,7 @@ class Chart(Install):
         """`options` are Helm's, such as `--set`."""
         super().__init__(application, f"live-{name}")
         self._chart, self._tls_values = copy_example_chart(folder / name, name), folder / "tls.yaml"
-        template = folder / name / "templates" / "deployment.yaml"
-        template.write_text(f"{template.read_text().partition(' containers:')[0]} containers: [{json.dumps(_APP)}]\n")
+        replace_application(folder / name, APP)
         self._tls_values.write_text(TLS_VALUES)
         self._options = options
 

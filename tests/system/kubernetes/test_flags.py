@@ -14,15 +14,17 @@ from tests.packaging.manifests.documented import (
     BLOCK_SETUP,
     FLAGS_PAGE,
     HELM_PAGE,
+    KUSTOMIZE_SEED,
     commands,
     copy_example_chart,
     edit,
     paste_block,
+    paste_seed_folder,
 )
 from tests.packaging.manifests.manifest import parse
 from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED
-from tests.system.kubernetes.installs import Install
+from tests.system.kubernetes.installs import Install, replace_application
 
 pytestmark = pytest.mark.release
 
@@ -43,7 +45,7 @@ while Client().get("flags/crash") != b"on":
 METRICS = "from urllib.request import urlopen; print(urlopen('http://localhost:46747/metrics').read().decode())"
 KILLED = SECOND | {"flags/beta": "false"}
 (APPLY,) = commands(FLAGS_PAGE, "configmap")
-PUT = commands(FLAGS_PAGE, "put flags/beta false")[0].replace("live-shop", "shop")
+(PUT,) = commands(FLAGS_PAGE, "put flags/beta false")
 
 
 class Shop:
@@ -96,11 +98,26 @@ def deployment_with(command):
     return yaml.safe_dump_all(documents)
 
 
+def copy_idle_chart(folder):
+    copy_example_chart(folder)
+    replace_application(folder, {"name": "app", "image": PUBLISHED, "command": IDLE})
+
+
+def test_with_helm_and_a_config_map_that_has_one_key_for_each_flag(tmp_path):
+    copy_idle_chart(tmp_path)
+    paste_seed_folder(tmp_path)
+    with Application("flags") as application:
+        shop = Shop(application, "live-shop", tmp_path)
+        shop.ship(FIRST, f"{BLOCK_SETUP[1]}\n{APPLY}\nhelm install live . --wait")
+        shop.log_in()
+        shop.check("an install", FIRST, seconds=0)
+        shop.ship(SECOND, APPLY)
+        shop.check("a change", SECOND)
+
+
 def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_release(tmp_path):
-    copy_example_chart(tmp_path)
+    copy_idle_chart(tmp_path)
     template = tmp_path / "templates" / "deployment.yaml"
-    container = {"name": "app", "image": PUBLISHED, "command": IDLE}
-    template.write_text(f"{template.read_text().partition(' containers:')[0]} containers: [{json.dumps(container)}]\n")
     with Application("flags") as application:
         shop = Shop(application, "live-shop", tmp_path)
         shop.ship(FIRST, f"{BLOCK_SETUP[1]}\nhelm install live . --wait")
@@ -188,8 +205,7 @@ def test_with_a_generated_config_map_through_a_paused_rollout_and_an_undo(tmp_pa
     (tmp_path / "shop.yaml").write_text(
         deployment_with(IDLE).replace("replicas: 3", "replicas: 3\n  minReadySeconds: 10")
     )
-    generator = "resources: [shop.yaml]\nconfigMapGenerator: [{name: shop-flags, envs: [flags.env]}]\n"
-    (tmp_path / "kustomization.yaml").write_text(generator)
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [shop.yaml]\n{KUSTOMIZE_SEED}")
     with Application("flags") as application:
         shop = Shop(application, "shop", tmp_path)
         shop.ship(FIRST, f"{BLOCK_SETUP[1]}\nkubectl apply -k .")
