@@ -13,7 +13,7 @@ class Excuse(Enum):
     STOP_DURING_COPY = KEEP_THE_MAP, "if the stopping sidecar is itself still copying the map"
     NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that the new pod hasn't copied by then are lost."
     EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
-    WRITE_BY_WRONG_CLOCK = GUARANTEES, "the one whose clock is ahead wins"
+    WRITE_BY_WRONG_CLOCK = GUARANTEES, "the pod whose clock is ahead wins"
     TTL_BY_CLOCK_BEHIND = (
         GUARANTEES,
         "If a clock is an hour behind, the TTLs that its pod sets or renews end an hour early",
@@ -41,7 +41,7 @@ class Excuse(Enum):
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "so new that a DNS cache doesn't list them yet"
 
     # For a pod that stays unready
-    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "if pods are ready under two names"
+    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If ready pods have two cluster names"
 
 
 def report(lives_by_excuse, excuses=Excuse):
