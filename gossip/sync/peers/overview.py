@@ -3,13 +3,13 @@
 Invariant: a node appears once, under the verdict on its address. A process that another has replaced doesn't appear.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from gossip.parsing.address import Address
 from gossip.sync.peers.health import Health, health_of
 from gossip.sync.peers.member import Member
-from gossip.sync.peers.peer_stats import PeerStats, PeerStatsTable, SyncState
+from gossip.sync.peers.peer_stats import KEEP_BRIEF_CALLER_SECONDS, PeerStats, PeerStatsTable, SyncState
 
 
 class Overview(NamedTuple):
@@ -66,7 +66,19 @@ def overview_of(members: Mapping[Address, Member], table: PeerStatsTable) -> Ove
     # The most recently heard node comes last, and so wins.
     last_at = {stats.address or addresses.get(stats.node_id): stats for stats in reversed(table.all())}
     last_seen = [last_at[address]._replace(address=address) for address in failing + left if address in last_at]
+    gone_names = {stats.sender.name for stats in last_seen if stats.sender.name}
+    peers = [stats for stats in peers if not _seems_restarted(stats, gone_names)]
     return Overview(peers, not_heard, failing, left, never_heard, last_seen)
+
+
+def _seems_restarted(stats: PeerStats, gone_names: Collection[str]) -> bool:
+    """Returns whether a new caller has the name of a failing or left peer, whose address then stands for both.
+
+    The next request to that address tells. Nodes on one host may share a name, so a caller that goes on is shown.
+    """
+    if stats.address or stats.uncalled_since is None:
+        return False
+    return stats.sender.name in gone_names and stats.last_heard - stats.uncalled_since <= KEEP_BRIEF_CALLER_SECONDS
 
 
 def _is_running(member: Member) -> bool:

@@ -214,8 +214,7 @@ class PeerStatsTable:
         if before is None:
             return PeerStats(node_id=sender.node_id, sender=sender, last_heard=now, in_sync=in_sync, since=now)
         since = before.since if before.in_sync == in_sync else now
-        # Only the first message of a Merkle tree comparison carries the sender's name and version, so the earlier
-        # values are kept.
+        # Not each message carries the sender's name and version, so the earlier values are kept.
         if not sender.version:
             sender = sender._replace(name=before.sender.name, version=before.sender.version)
         return before._replace(sender=sender, last_heard=now, in_sync=in_sync, since=since)
