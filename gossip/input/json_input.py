@@ -44,7 +44,7 @@ _ITEM = '{"value": "text"} or {"base64": "dGV4dA=="}'
 _FORM = 'a JSON object is needed, such as {"key": {"value": "text"}}'
 
 _ENTRY_FIELDS = FieldNames("value", "base64", "ttl", "expiry", "contentType", exact_wins=True)
-_OUTPUT_FIELDS = {"type", "stamp", "origin", "etag", "key", "event", "id", "writtenBy", "writtenAt"}
+_OUTPUT_FIELDS = {"type", "counter", "stamp", "origin", "etag", "key", "event", "id", "writtenBy", "writtenAt"}
 _KNOWN_FIELDS = _ENTRY_FIELDS.names | _OUTPUT_FIELDS
 """The JSON fields of an entry that cause no warning: those of a write, and those that Gossipcar itself outputs."""
 

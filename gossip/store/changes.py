@@ -11,9 +11,10 @@ Invariants:
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 from itertools import islice
-from typing import NamedTuple
 
+from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.trackers import Tracker, Trackers, Write
@@ -28,25 +29,29 @@ would push the other changes out of the log, and all watchers would have to read
 _MAX_UNTAKEN_SHARE = 1 / 8
 
 
-class Change(NamedTuple):
+@dataclass(slots=True)
+class Change:
     """A record that a key got a new entry: by a local write, by a merge, or because its value expired."""
 
     number: int
     """The sequence number of the change on this node, starting at 1."""
     key: bytes
     entry: Entry
+    time: UnixMicros = field(default=0, compare=False)
+    """When this node made the change. An expiry, an eviction and a TTL change keep the timestamp of the write."""
 
 
 class Changes:
     """A bounded log of the store's latest changes. Safe to use from any thread, except for the `on_` methods."""
 
-    def __init__(self, lock: threading.Lock) -> None:
-        """Creates an empty log that is guarded by `lock`, the store's lock."""
+    def __init__(self, lock: threading.Lock, wall: Callable[[], UnixMicros]) -> None:
+        """Creates an empty log that is guarded by `lock`, the store's lock. `wall` dates the changes."""
         self.recording = False
         """Whether changes are logged. False until the first client watches."""
         self.latest = 0
         """The sequence number of the latest change; 0 before the first change."""
         self._lock = lock
+        self._wall = wall
         self._changes: deque[Change] = deque()
         self._trackers = Trackers()
         self._bytes = 0
@@ -86,7 +91,7 @@ class Changes:
         if self._unwatched_until == self.latest and not self._is_watched(client_key(key)):
             self._unwatched_until += 1
         self.latest += 1
-        self._changes.append(Change(self.latest, key, entry))
+        self._changes.append(Change(self.latest, key, entry, self._wall()))
         if self._trackers.active:
             self._trackers.note(client_key(key), entry)
         size = entry_size(key, entry)

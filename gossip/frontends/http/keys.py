@@ -4,12 +4,21 @@ import io
 import itertools
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from gossip.frontends.http.formats.encoding import json_response, max_json_bytes, write_entries
+from gossip.frontends.http.formats.encoding import PREVIEW_BYTES, json_response, max_json_bytes, write_entries
 from gossip.frontends.http.formats.url import all_values, parse_query
-from gossip.frontends.http.parameters import AFTER, DEFAULT_LIMIT, DELETE_LIMIT, LIMIT, ONE_PREFIX, PREFIX, VALUES
+from gossip.frontends.http.parameters import (
+    AFTER,
+    DEFAULT_LIMIT,
+    DELETE_LIMIT,
+    LIMIT,
+    ONE_PREFIX,
+    PREFIX,
+    PREVIEW,
+    VALUES,
+)
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import Write
 from gossip.keyspace.effect import READ, READ_WRITE
@@ -42,20 +51,30 @@ def list_keys(services: ApiServices, request: Request) -> Response:
     """Returns a page of keys, with their entries if requested, and the key after which the next page starts."""
     about_to_block()
     parameters = parse_query(request.head.query).parameters
-    limit, with_values = LIMIT.read(parameters), VALUES.read(parameters)
+    limit, with_values, is_preview = LIMIT.read(parameters), VALUES.read(parameters), PREVIEW.read(parameters)
     prefix, after = PREFIX.text(parameters).encode(), AFTER.text(parameters).encode()
     keyspace = services.executor.replica_for(READ)
 
+    def sent_part(entry: Entry) -> Entry:
+        return entry._replace(value=(entry.value or b"")[:PREVIEW_BYTES]) if is_preview else entry
+
+    def listed_bytes(key: bytes, entry: Entry) -> int:
+        return entry_size(key, sent_part(entry)) if with_values else len(key)
+
     def read() -> _Page:
         with _build_lock:
-            return _read_page(keyspace, prefix, after, limit, with_values)
+            return _read_page(entries_with_prefix(keyspace, prefix, after), limit, listed_bytes)
 
     def size(page: _Page) -> int:
-        return max_json_bytes(keys=page.entries, entries=page.entries.items() if with_values else ())
+        entries = ((key, sent_part(entry)) for key, entry in page.entries.items())
+        return max_json_bytes(keys=page.entries, entries=entries if with_values else ())
 
     page = request.read_within_budget(read, size)
     with _build_lock:
-        response = _page_response(page.entries, page.has_more, with_values)
+        keys = [key.decode() for key in page.entries]
+        response = json_response({"keys": keys, "next": keys[-1] if page.has_more else None})
+        if with_values:
+            response = _with_entries(response, page, keyspace, is_preview)
     return response if page.entries else explain_no_match(prefix, response)
 
 
@@ -72,26 +91,24 @@ def entries_with_prefix(keyspace: ReplicaKeyspace, prefix: bytes, after: bytes =
             yield key, entry
 
 
-def _read_page(keyspace: ReplicaKeyspace, prefix: bytes, after: bytes, limit: int, with_values: bool) -> _Page:
+def _read_page(
+    entries: Iterator[tuple[bytes, Entry]], limit: int, listed_bytes: Callable[[bytes, Entry], int]
+) -> _Page:
     page: dict[bytes, Entry] = {}
     size = 0
-    for key, entry in entries_with_prefix(keyspace, prefix, after):
-        size += entry_size(key, entry) if with_values else len(key)
+    for key, entry in entries:
+        size += listed_bytes(key, entry)
         if page and (len(page) == limit or size > PAGE_BYTES):
             return _Page(page, has_more=True)
         page[key] = entry
     return _Page(page, has_more=False)
 
 
-def _page_response(page: Mapping[bytes, Entry], has_more: bool, with_values: bool) -> Response:
-    """Returns the JSON response for one page of a key listing."""
-    keys = [key.decode() for key in page]
-    response = json_response({"keys": keys, "next": keys[-1] if has_more else None})
-    if not with_values:
-        return response
+def _with_entries(response: Response, page: _Page, keyspace: Keyspace, is_preview: bool) -> Response:
+    """Adds the field `entries` to the JSON response for one page of a key listing."""
     body = io.BytesIO()
     body.write(response.body[0].removesuffix(b"}\n") + b', "entries": ')
-    write_entries(body, page)
+    write_entries(body, page.entries, keyspace.is_counter, is_preview)
     body.write(b"}\n")
     return response._replace(body=(body.getvalue(),))
 

@@ -135,7 +135,7 @@ def _prepare_for_collections(request: Request, entries: Sequence[Entry]) -> None
 
 def _read_json(keyspace: Keyspace, request: Request, keys: tuple[bytes, ...]) -> Response:
     entries = request.read_within_budget(lambda: dict(keyspace.get_many(keys)), _json_bytes)
-    return entries_response(entries) if entries else _absent(keys)
+    return entries_response(entries, keyspace.is_counter) if entries else _absent(keys)
 
 
 def _json_bytes(entries: dict[bytes, Entry]) -> int:

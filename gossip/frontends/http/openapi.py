@@ -362,6 +362,8 @@ def _schemas() -> Spec:
         "expiry": _or_null(MICROS),
         "contentType": STRING,
         "type": VALUE_TYPE,
+        "counter": _described(boolean, "true for a counter, whose `origin` is no node's ID"),
+        "size": _described(COUNT, "bytes of the whole value, if `preview` has cut it; a cut collection is empty"),
     }
     content_type = {"type": "string", "maxLength": 255, "pattern": "^([!-~][ -~]*)?$"}
     expiry = {
@@ -383,7 +385,7 @@ def _schemas() -> Spec:
     peer = {
         "origin": ORIGIN,
         "name": _described(STRING, "name of the pod"),
-        "version": _described(STRING, "its release; empty until it has begun a sync"),
+        "version": _described(STRING, "its release; empty if it has not told yet"),
         "older": _described(boolean, "whether it runs an older minor release than this node"),
         "address": _described(_or_null(STRING), "its peer port; null if it only sends requests"),
         "syncState": _described(STRING, _SYNC_STATES),
@@ -424,7 +426,7 @@ def _schemas() -> Spec:
     }
     return {
         "Problem": _object({"error": {**STRING, "description": "what to do"}, "status": COUNT}),
-        "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType", "type")),
+        "Entry": _object(entry, optional=("value", "base64", "expiry", "contentType", "type", "counter", "size")),
         "Item": {**_object(item, optional=item), "description": "`value` or `base64` is needed"},
         "Page": _object(page, optional=("entries",)),
         "Deleted": _object({"deleted": COUNT, "next": _or_null(KEY)}),

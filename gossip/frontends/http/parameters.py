@@ -236,7 +236,13 @@ LIMIT = Integer(
     form=re.compile("[0-9]{1,5}"),
 )
 VALUES = Switch("values", SWITCH, "`1` to include the values", "1 or 0: with 1, the response includes the values")
-LIST_KEYS = (PREFIX, AFTER, LIMIT, VALUES)
+PREVIEW = Switch(
+    "preview",
+    SWITCH,
+    "`1` to get only the start of each long value, and its `size`; a change also has its `time`",
+    must_be="1 or 0: with 1, the response has only the start of each long value",
+)
+LIST_KEYS = (PREFIX, AFTER, LIMIT, VALUES, replace(PREVIEW, needs=VALUES.name))
 DELETE_LIMIT = replace(LIMIT, schema=_PAGE_SIZE, description="how many keys to look at in this request; all by default")
 ONE_PREFIX = Parameter("prefix", KEY, "how the keys begin", required=True)
 DELETE_PREFIX = (ONE_PREFIX, AFTER, DELETE_LIMIT, *ACKS)
@@ -269,7 +275,7 @@ CURRENT_VALUES = Switch(
     "`1` to get the current values and `synced` after each `reset`; not with `timeout`",
     must_be="1 or 0: with 1, the stream begins with the current values",
 )
-WATCH = (Parameter("k", array(KEY), "keys"), PREFIXES, SINCE, POLL_TIMEOUT, CURRENT_VALUES)
+WATCH = (Parameter("k", array(KEY), "keys"), PREFIXES, SINCE, POLL_TIMEOUT, CURRENT_VALUES, PREVIEW)
 
 CHANNEL = Channels("channel", _CHANNEL, "the channel", required=True)
 CHANNELS = Channels("channel", array(_CHANNEL), "get the messages in these channels")

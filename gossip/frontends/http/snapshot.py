@@ -89,4 +89,4 @@ class Snapshot:
         entry = self._store.get_settled(key)
         if entry is None and change:
             entry = Entry(*change, value=None)
-        return self._encoder.encode_entry(None, key, entry) if entry else b""
+        return self._encoder.encode_entry(None, key, entry, self._filter.is_preview) if entry else b""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.url import all_values, parse_query
 from gossip.frontends.http.formats.watch_filters import WatchFilter
-from gossip.frontends.http.parameters import CURRENT_VALUES, POLL_TIMEOUT, PREFIXES, SINCE
+from gossip.frontends.http.parameters import CURRENT_VALUES, POLL_TIMEOUT, PREFIXES, PREVIEW, SINCE
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.snapshot import Snapshot
 from gossip.keyspace.executor import Executor
@@ -165,7 +165,7 @@ def watch(services: ApiServices, request: Request) -> Response:
     if with_values and poll_until is not None:
         raise HttpError(422, "a long poll ends after its first events, so it can't bring the values; leave timeout out")
     services.store.changes.start(services.streamer.wake)
-    filter = WatchFilter(frozenset(keys), prefixes)
+    filter = WatchFilter(frozenset(keys), prefixes, is_preview=PREVIEW.read(parameters))
     if with_values:
         watcher: Watcher = ValuesWatcher(services, filter, events.parse_id(last_id))
     else:

@@ -5,7 +5,7 @@ import codecs
 import io
 import json
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.collections_json import collection_json
@@ -40,6 +40,10 @@ _MAX_QUOTED_COLLECTION = 2 * MAX_JSON_GROWTH
 _KEY_OVERHEAD, _ENTRY_OVERHEAD = 4, 160
 """Upper bounds in bytes for the JSON syntax around a key in a list, and for an entry's field names and metadata."""
 
+PREVIEW_BYTES = 1024
+"""The most bytes of a value in a *preview*: an entry for a list that people read, whose cost is independent of the
+value's size."""
+
 _PIECE_BYTES = 3 * 16 * 1024
 """A longer value is converted to JSON in pieces of this many bytes. Base64 needs a multiple of 3."""
 
@@ -49,18 +53,24 @@ def json_response(content: object) -> Response:
     return Response(200, (json.dumps(content).encode() + b"\n",), JSON)
 
 
-def entries_response(entries: Mapping[bytes, Entry]) -> Response:
+def entries_response(entries: Mapping[bytes, Entry], is_counter: Callable[[bytes], bool]) -> Response:
     """Returns a response with the entries as a JSON object by key. Raises HttpError 422 if the JSON is too large.
 
     A single entry is never too large.
     """
     body = io.BytesIO()
-    write_entries(body, entries, MAX_JSON_BYTES if len(entries) > 1 else math.inf)
+    write_entries(body, entries, is_counter, max_bytes=MAX_JSON_BYTES if len(entries) > 1 else math.inf)
     body.write(b"\n")
     return Response(200, (body.getvalue(),), JSON)
 
 
-def write_entries(out: io.BytesIO, entries: Mapping[bytes, Entry], max_bytes: float = math.inf) -> None:
+def write_entries(
+    out: io.BytesIO,
+    entries: Mapping[bytes, Entry],
+    is_counter: Callable[[bytes], bool],
+    is_preview: bool = False,
+    max_bytes: float = math.inf,
+) -> None:
     """Appends the entries as a JSON object by key. Raises HttpError 422 once `out` has more than `max_bytes`.
 
     The entries are encoded one by one, because encoding them all at once would take twice the memory, and hold the GIL.
@@ -68,7 +78,7 @@ def write_entries(out: io.BytesIO, entries: Mapping[bytes, Entry], max_bytes: fl
     out.write(b"{")
     for number, (key, entry) in enumerate(entries.items()):
         out.write(b"%b%b: " % (b", " if number else b"", json.dumps(key.decode()).encode()))
-        write_entry(out, entry, {})
+        write_entry(out, entry, {}, is_counter(key), is_preview)
         if out.tell() > max_bytes:
             raise HttpError(422, f"the response would take over {max_bytes} bytes as JSON; read fewer keys at once")
     out.write(b"}")
@@ -83,18 +93,37 @@ def max_json_bytes(keys: Iterable[bytes] = (), entries: Iterable[tuple[bytes, En
     )
 
 
-def write_entry(out: io.BytesIO, entry: Entry, before: Mapping[str, object]) -> None:
+def write_entry(
+    out: io.BytesIO, entry: Entry, before: Mapping[str, object], is_counter: bool, is_preview: bool
+) -> None:
     """Appends a JSON object with the fields `before`, and the value and metadata of an entry that is no tombstone."""
     value, content_type = entry.value or b"", entry.content_type
     after: dict[str, object] = {}
-    if collection := collection_json(entry):
+    if is_preview and len(value) > PREVIEW_BYTES:
+        after["size"] = len(value)
+        if entry.value_type is STRING:
+            value = _start_of(value)
+        else:  # the start of a collection's JSON would cost as much CPU as all of it
+            value, content_type, after["type"] = b"", JSON.encode(), entry.value_type.name
+    elif collection := collection_json(entry):
         # The JSON is quoted, because clients expect each `value` to be a string.
         value, content_type, after["type"] = collection, JSON.encode(), entry.value_type.name
+    if is_counter:
+        after["counter"] = True
     stamp, origin = write_of(entry)
     after |= {"stamp": stamp, "origin": _format_origin(origin), "expiry": entry.expires_at or None}
     if content_type:
         after["contentType"] = content_type.decode("latin-1")
     write_value(out, before, value, after)
+
+
+def _start_of(value: bytes) -> bytes:
+    """Returns the start of a value for its preview. Text ends before a split character, so that it stays text."""
+    start = value[:PREVIEW_BYTES]
+    try:
+        return codecs.getincrementaldecoder("utf-8")().decode(start).encode()
+    except UnicodeDecodeError:
+        return start
 
 
 def write_value(

@@ -64,8 +64,9 @@ class EventEncoder:
         Maps (sequence number before the batch, key filter) to (encoded events, last sequence number covered), or to
         None if the store's change log no longer reaches back that far.
         """
-        self._encoded: dict[tuple[int, bool], bytes] = {}
-        """Cached encoded events, by the sequence number of their change and the filter's `is_current`."""
+        self._encoded: dict[tuple[int, bool, bool], bytes] = {}
+        """Cached encoded events, by the sequence number of their change and the filter's `is_current` and
+        `is_preview`."""
         self._current: dict[bytes, Entry | None] = {}
         """The current entries that the cached events have, by key; None for a key without a value."""
         self._encoded_bytes = 0
@@ -169,7 +170,7 @@ class EventEncoder:
                 # Checked before encoding, too, so that only one large event is in memory at a time.
                 if events and size + len(change.entry.value or b"") > PAGE_BYTES:
                     break
-                event = self._encode_event(key, change, filter.is_current)
+                event = self._encode_event(key, change, filter)
                 size += len(event)
                 if events and size > PAGE_BYTES:
                     break
@@ -193,23 +194,27 @@ class EventEncoder:
             self._current[key] = self._store.get_settled(key)
         return self._current[key] or change.entry._replace(value=None)
 
-    def _encode_event(self, key: bytes, change: Change, is_current: bool) -> bytes:
-        encoded = self._encoded.get((change.number, is_current))
+    def _encode_event(self, key: bytes, change: Change, filter: WatchFilter) -> bytes:
+        cache_key = change.number, filter.is_current, filter.is_preview
+        encoded = self._encoded.get(cache_key)
         if encoded is None:
-            entry = self._current_entry(key, change) if is_current else self._visible(key, change)
-            encoded = self._encoded[change.number, is_current] = self.encode_entry(change.number, key, entry)
+            entry = self._current_entry(key, change) if filter.is_current else self._visible(key, change)
+            encoded = self._encoded[cache_key] = self.encode_entry(change, key, entry, filter.is_preview)
             self._encoded_bytes += len(encoded)
         return encoded
 
-    def encode_entry(self, number: int | None, key: bytes, entry: Entry) -> bytes:
-        """Returns a `put` event, or a `delete` event if the entry has no value. `encode` explains `number`."""
+    def encode_entry(self, change: Change | None, key: bytes, entry: Entry, is_preview: bool) -> bytes:
+        """Returns a `put` event, or a `delete` event if the entry has no value. A snapshot's event has no `change`."""
+        number = change.number if change else None
         data: dict[str, object] = {"key": key.decode(errors="replace")}
+        if change and is_preview:
+            data["time"] = change.time
         if entry.value is None:
             stamp, origin = write_of(entry)
             return self.encode(number, "delete", data | {"stamp": stamp, "origin": f"{origin:016x}"})
         event = io.BytesIO()
         event.write(self._head(number, "put"))
-        write_entry(event, entry, data)
+        write_entry(event, entry, data, self._store.counters.is_counter(key), is_preview)
         event.write(b"\n\n")
         return event.getvalue()
 

@@ -12,6 +12,8 @@ class WatchFilter(NamedTuple):
     prefixes: tuple[bytes, ...] = ()
     is_current: bool = False
     """Whether an event has its key's current value, instead of the value that its change wrote."""
+    is_preview: bool = False
+    """Whether an event has only the start of a long value, and the time of its change."""
 
     def includes(self, key: bytes) -> bool:
         """Returns whether the client watches `key`."""

@@ -5,7 +5,10 @@ import pytest
 
 from gossip.clock import MICROS
 from gossip.frontends.http.keys import PAGE_BYTES
+from gossip.keyspace.policy import VOLATILE_LRU
+from gossip.store.entries.collection import Fields
 from gossip.store.entries.entry import Entry
+from gossip.store.entries.value_types import HASH
 from tests.support.fakes import NOON, text_of
 from tests.unit.frontends.http.api import Api
 
@@ -93,6 +96,48 @@ def test_page_can_include_entries() -> None:
     }
 
 
+def test_only_a_counter_is_marked_as_one() -> None:
+    api = api_with("text")
+    api.put("/map/number", b"5")
+    api.post("/add?k=hits&n=5")
+    for entries in page(api, "values=1")["entries"], api.get_json("/map?k=hits&k=number&k=text"):
+        assert {key: entry.get("counter") for key, entry in entries.items()} == {
+            "hits": True,
+            "number": None,
+            "text": None,
+        }
+    api.put("/map/hits", b"0")
+    assert "counter" not in page(api, "values=1")["entries"]["hits"]
+
+
+@pytest.mark.parametrize(
+    ("value", "preview"),
+    [
+        (b"v" * 1024, {"value": "v" * 1024}),
+        (b"v" * 1025, {"value": "v" * 1024, "size": 1025}),
+        ("€".encode() * 400, {"value": "€" * 341, "size": 1200}),
+        (b"\xff" * 1025, {"base64": "////" * 341 + "/w==", "size": 1025}),
+    ],
+    ids=["whole", "cut", "split character", "binary"],
+)
+def test_preview_has_the_start_of_a_long_value_and_its_size(value: bytes, preview: dict[str, object]) -> None:
+    api = Api()
+    api.store.put(b"k", value)
+    entry = page(api, "values=1&preview=1")["entries"]["k"]
+    assert entry == preview | {"stamp": NOON, "origin": "0000000000000001", "expiry": None}
+
+
+def test_preview_of_a_large_collection_has_only_its_type_and_size() -> None:
+    api, large = Api(), Fields.of({b"name": b"v" * 2000}).encoded
+    api.store.write(b"large", large, VOLATILE_LRU.make_attributes(0, HASH))
+    api.store.write(b"small", Fields.of({b"name": b"v"}).encoded, VOLATILE_LRU.make_attributes(0, HASH))
+    entries = page(api, "values=1&preview=1")["entries"].values()
+    assert [(entry["value"], entry["type"], entry.get("size")) for entry in entries] == [
+        ("", "hash", len(large)),
+        ('{"name": "v"}', "hash", None),
+    ]
+
+
 @pytest.mark.slow
 def test_page_with_large_values_ends_early() -> None:
     api = Api()
@@ -100,7 +145,7 @@ def test_page_with_large_values_ends_early() -> None:
         api.store.put(key.encode(), b"v" * (PAGE_BYTES // 4))
     assert page(api, "values=1")["next"] == "c"
     assert page(api, "values=1&after=c")["keys"] == ["d", "e"]
-    assert page(api)["keys"] == [*"abcde"]
+    assert page(api)["keys"] == page(api, "values=1&preview=1")["keys"] == [*"abcde"]
 
 
 @pytest.mark.parametrize("limit", ["", "0", "-1", "10001", "x", "1.5", "%D9%A3"])

@@ -81,6 +81,20 @@ def test_expiry_is_a_delete_event_with_the_timestamp_of_the_write() -> None:
     assert read(events, 1) == [("0000000000000007-2", "delete", expired)]
 
 
+def test_preview_has_the_time_of_each_change_and_leaves_other_watchers_their_values() -> None:
+    wall, preview = FakeWallClock(), WatchFilter(is_preview=True)
+    store, events = watched_store(wall)
+    store.write(b"k", b"v" * 2000, encode_attributes(NOON + MICROS))
+    ((_, _, put),) = read(events, 0, preview)
+    assert (put["value"], put["size"], put["time"]) == ("v" * 1024, 2000, NOON)
+    assert b"v" * 2000 in events.since(0, ALL)[0]
+    wall.now = NOON + 2 * MICROS
+    store.remove_expired()
+    wall.now = NOON + 60 * MICROS
+    ((_, _, expired),) = read(events, 1, preview)
+    assert (expired["stamp"], expired["time"]) == (NOON, NOON + 2 * MICROS)
+
+
 def test_only_the_latest_change_of_a_key_is_sent() -> None:
     store, events = watched_store()
     for key, value in ((b"a", b"1"), (b"b", b"2"), (b"a", b"3")):
