@@ -1,5 +1,7 @@
 """The node's state for `/stats`, `/peers`, `/metrics` and the health checks: warnings, uptime and threads."""
 
+import logging
+import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -12,6 +14,7 @@ from gossip.input.flag_types import MistypedFlags
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
+from gossip.observability.store_warning import store_warning
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.seeds.layer import SeedLayer
 from gossip.store.layer import StoreLayer
@@ -20,6 +23,8 @@ from gossip.sync.peers.health import Health, health_of
 
 _MAX_LISTED_PEERS = 20
 """The most addresses in one line of `/stats`."""
+
+log = logging.getLogger("gossipcar.limits")
 
 
 @dataclass
@@ -42,6 +47,7 @@ class NodeStatus:
         self._mistyped_flags = MistypedFlags(self.storage.store)
         self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
         self.history = ProblemHistory(self.context)
+        self._had_store_warning = False
 
     def tick(self) -> None:
         """Logs new warnings. Call this each second."""
@@ -49,8 +55,26 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
         self._copy_time.check(self.sync.bootstrap.is_ready)
+        self._log_new_store_warning()
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
+
+    def _log_new_store_warning(self) -> None:
+        warning = store_warning(self.fill_stats())
+        if warning and not self._had_store_warning:
+            log.warning("the map is nearly full", extra={"problem": warning})
+        self._had_store_warning = bool(warning)
+
+    def fill_stats(self) -> dict[str, str]:
+        """Returns the lines of `/stats` that say how full the store is, and how much of it can be evicted."""
+        store = self.storage.store
+        return {
+            "cachePrefixes": b",".join(store.cache_prefixes).decode(),
+            "fill": f"{store.capacity.fill():.4f}",
+            "unevictableFill": f"{store.capacity.unevictable_fill():.4f}",
+            "sessionFill": f"{math.ceil(store.cache.sparing.fill * 10_000) / 10_000:.4f}",  # 0 must mean no session
+            "cacheEntries": str(store.cache.count),
+        }
 
     def warnings(self) -> list[NodeWarning]:
         """Returns all that the node warns about now."""

@@ -18,7 +18,7 @@ class Problem(NamedTuple):
     """All occurrences of one problem since the node started."""
 
     subject: str
-    """`peers`, `acks`, `failedAtomicCommands`, `atomicFallbacks` or `refusedCommands`."""
+    """`peers`, `acks`, `failedAtomicCommands`, `atomicFallbacks`, `refusedCommands` or `refusedWrites`."""
     kind: str
     """The cause, such as `peer not reachable`, or the command."""
     times: int
@@ -65,5 +65,6 @@ class ProblemHistory:
             "failedAtomicCommands": {kind: n for kind, n in metrics.atomic_commands.totals.items() if kind != "ok"},
             "atomicFallbacks": metrics.atomic_fallbacks.totals,
             "refusedCommands": {" ".join(labels): n for labels, n in metrics.refused_commands.totals.items()},
+            "refusedWrites": metrics.refused_writes.totals,
         }
         return {(subject, kind): n for subject, counts in groups.items() for kind, n in counts.items() if n}
