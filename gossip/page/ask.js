@@ -3,11 +3,17 @@
 
 const TIMEOUT_MS = 10000;
 
-class TokenRequired extends Error {}
+/** The node has answered with an error. The message is the node's own. */
+class Refused extends Error {}
+
+/** The node requires a token, and the page has none or a wrong one. */
+class TokenRequired extends Refused {}
 
 const token = {
   get value() { return sessionStorage.getItem('token') || ''; },
   set value(text) { sessionStorage.setItem('token', text); },
+  /** Whether the token has a character that no node accepts. The browser can't send most of these in a header. */
+  get isMalformed() { return /[^!-~]/.test(this.value); },
 };
 
 /** Number of requests that this page has sent. The traffic chart subtracts them from the node's request count. */
@@ -16,25 +22,30 @@ let ownRequests = 0;
 /** Milliseconds by which the node's clock is ahead of the browser's, to within a second, from the last response's Date header. */
 let nodeClockOffsetMs = 0;
 
-/** Sends a GET request and returns the response body. Throws TokenRequired for status 401, else Error with the node's message. */
+/** Returns the time by the node's clock, in microseconds since 1970. */
+const nodeTime = () => (Date.now() + nodeClockOffsetMs) * 1000;
+
+/** Sends a GET request and returns the response body. Throws Refused for an error status, else Error without an answer. */
 async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
   const query = new URLSearchParams(parameters).toString();
-  const headers = token.value ? { Authorization: `Bearer ${token.value}` } : {};
+  const headers = token.value && !token.isMalformed ? { Authorization: `Bearer ${token.value}` } : {};
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), timeoutMs);
   if (signal) signal.addEventListener('abort', () => abort.abort());
   ownRequests += 1;
+  let answer, text;
   try {
-    const url = query ? `${path}?${query}` : path;
-    const answer = await fetch(url, { headers, cache: 'no-store', signal: abort.signal });
+    answer = await fetch(query ? `${path}?${query}` : path, { headers, cache: 'no-store', signal: abort.signal });
     nodeClockOffsetMs = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
-    if (answer.status === 401) throw new TokenRequired();
-    const text = await answer.text();
-    if (!answer.ok) throw new Error(text.trim() || `status ${answer.status}`);
-    return text;
+    text = await answer.text();
+  } catch {
+    throw new Error('the node does not answer');
   } finally {
     clearTimeout(timer);
   }
+  if (answer.status === 401) throw new TokenRequired('the node requires a token');
+  if (!answer.ok) throw new Refused(text.trim() || `status ${answer.status}`);
+  return text;
 }
 
 /** Fetches `/stats`, and returns a Map from the name of each statistic to its value as text. */

@@ -40,15 +40,12 @@ function openStream() {
   source.addEventListener('open', () => {
     setConnected(true);
     ownRequests += 1;
-    reloadKeys();
   });
   source.addEventListener('error', () => {
     setConnected(false);
     ownRequests += 1;
-    if (source.readyState !== EventSource.CLOSED) return;
-    // The node refused the stream, for example because of too many watchers. The page's next refresh opens a new one.
-    live.source = null;
-    reloadKeys();
+    // The node has refused the stream, for example because of too many watchers. The page's next refresh opens a new one.
+    if (source.readyState === EventSource.CLOSED) live.source = null;
   });
   for (const kind of ['put', 'delete', 'reset']) {
     source.addEventListener(kind, (event) => enqueue(kind, event.lastEventId, event.data));
@@ -57,17 +54,16 @@ function openStream() {
 }
 
 function watchParameters() {
-  return new URLSearchParams(live.lastId && { since: live.lastId });
+  return new URLSearchParams({ preview: 1, ...(live.lastId && { since: live.lastId }) });
 }
 
 /** Watches by long polling, because an EventSource cannot send an Authorization header. Returns an object with `close()`. */
 function startPolling() {
   const ending = new AbortController();
   const poll = async () => {
-    reloadKeys();
     while (!ending.signal.aborted) {
-      // The first poll returns immediately: it only fetches the event ID from which later polls resume.
-      const seconds = live.lastId ? POLL_SECONDS : 0;
+      // The first poll returns immediately: it shows that the node answers, and fetches the event ID to resume from.
+      const seconds = live.connected ? POLL_SECONDS : 0;
       const text = await fetchText('/watch', [...watchParameters(), ['timeout', seconds]], ending.signal, POLL_SECONDS * 2000);
       setConnected(true);
       text.split('\n\n').forEach(parseEvent);
@@ -104,12 +100,19 @@ function processQueue() {
   live.count += batch.length;
   live.rows = [...batch.slice(-MAX_SHOWN).reverse(), ...live.rows].slice(0, MAX_SHOWN);
   applyChanges(batch.filter(({ kind }) => kind !== 'reset'));
-  if (batch.some(({ kind }) => kind === 'reset')) reloadKeys();
+  if (batch.some(({ kind }) => kind === 'reset')) listing.isOutdated = true;
   showChanges();
 }
 
 function setConnected(value) {
+  if (value && !live.connected) readKeys(); // a new feed has only the changes from now on
   live.connected = value;
+  showChanges();
+}
+
+function onPause() {
+  live.paused = !live.paused;
+  set(byId('pause'), { 'aria-pressed': String(live.paused) });
   showChanges();
 }
 
@@ -120,15 +123,14 @@ function showChanges() {
   if (!live.paused) syncChildren(byId('change-rows'), live.rows, ({ id, kind }) => kind + id, makeChangeRow);
 }
 
-const KIND_LABELS = { put: 'put', delete: 'deleted', reset: 'some changes are missing here' };
+/** A `delete` event also stands for an expiry or an eviction. */
+const KIND_LABELS = { put: 'put', delete: 'removed', reset: 'some changes are missing here' };
 
 function makeChangeRow({ kind, data }) {
   const what = html('span', { class: 'kind' }, KIND_LABELS[kind]);
   const key = html('bdi', { class: 'key' }), value = html('bdi', { class: 'value' });
   if (data.key !== undefined) showText(key, data.key);
   if (kind === 'put') showValue(value, data);
-  // An expired counter can have the timestamp of an initial value, too.
-  const isUndated = kind === 'reset' || (kind === 'delete' && isSeed(data));
-  const when = html('time', { class: 'quiet' }, isUndated ? '' : formatWritten(data));
+  const when = html('time', { class: 'quiet' }, kind === 'reset' ? '' : time(data.time));
   return html('li', { class: kind }, what, ' ', key, ' ', value, ' ', when);
 }

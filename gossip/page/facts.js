@@ -17,7 +17,7 @@ const FACTS = {
   ],
   'store-facts': (stats) => [
     ['Keys', count(Number(stats.get('entries')))],
-    ...(stats.get('mapSince') ? [['Exists since', stats.get('mapSince').replace('T', ' ').replace('Z', ' UTC')]] : []),
+    ...(stats.get('mapSince') ? [['Exists since', dateAndTime(Date.parse(stats.get('mapSince')) * 1000)]] : []),
     ['Size', bytes(Number(stats.get('bytes')))],
     ['Fill level', percent(Number(stats.get('fill')))],
     stats.get('cachePrefixes')
@@ -25,6 +25,7 @@ const FACTS = {
       : ['Eviction policy', stats.get('evictionPolicy')],
     ...(Number(stats.get('sessionFill')) ? [['Sessions', `${percent(Number(stats.get('sessionFill')))} of their room`]] : []),
     ['LRU evictions', count(Number(stats.get('nEvictions')))],
+    problemRow('Writes refused, map full', stats, 'refusedWrites'),
   ],
   'command-facts': (stats) => [
     ['Hit rate', formatHitRate(Number(stats.get('nCacheHits')), Number(stats.get('nCacheMisses')))],

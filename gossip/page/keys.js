@@ -1,120 +1,107 @@
 'use strict';
-// The paginated list of keys that start with the search prefix. The live feed of changes keeps it up to date.
+// The list of the first keys that start with the search prefix. One request reads all rows, with previews of the
+// values. The live feed of changes then keeps them up to date, and the page's refresh reads what the feed can't tell.
 
 const PAGE = 50;
 const MAX_LIMIT = 10000;
+const SEARCH_MS = 250;
 
-/** Maximum length of a URL-encoded key that serves as the pagination cursor (`after`). A longer one exceeds the URL limit. */
-const MAX_CURSOR_LENGTH = 6000;
-
-/** Average rate at which `refreshExpiries` may read. A listing includes the values, so large ones are read less often. */
+/** Average rate at which `refreshKeys` may read, so that a long list is read less often. */
 const REFRESH_BYTES_PER_MS = 250;
 
 const listing = {
-  prefix: '',
-  /** The displayed rows, as {key, entry}, sorted by key. */
-  rows: [],
-  hasMore: false,
-  /** Maximum number of rows to display. Each click on "Show more" raises it by PAGE. */
+  prefix: history.state?.prefix || '',
+  /** Maximum number of rows. Each click on "Show more" raises it by PAGE. */
   limit: PAGE,
-  request: new AbortController(),
-  error: '',
-  /** The time of `performance.now()` before which the expiries are not read again. */
+  /** The rows, as {key, entry}, sorted by key. */
+  rows: [],
+  /** Whether keys follow the last row. */
+  hasMore: false,
+  /** Whether the node's limits on a listing keep a higher `limit` from showing more keys. */
+  isLongest: false,
+  /** Whether the rows may lack keys or changes, until they are read again. */
+  isOutdated: true,
+  /** The running read, as {abort, changes}; null if there is none. Its answer may lack these `changes`. */
+  request: null,
+  /** Why there are no rows, or old ones; empty after a successful read. */
+  problem: 'loading …',
+  /** The time of `performance.now()` before which `refreshKeys` doesn't read. */
   refreshAt: 0,
+  searchTimer: 0,
 };
 
-/** Fetches the list of keys again from its beginning, up to the current row limit, and renders it. */
-async function reloadKeys() {
-  const page = await fetchPage({ prefix: listing.prefix, limit: listing.limit });
-  if (!page) return;
-  listing.rows = rowsOf(page);
-  listing.hasMore = page.next !== null;
-  showKeys();
+/** Reads the rows again if they may be out of date. A longer TTL causes no event, so that holds for each row with a TTL. */
+function refreshKeys() {
+  const mayDiffer = listing.isOutdated || !live.connected || listing.rows.some(({ entry }) => entry.expiry);
+  if (mayDiffer && !listing.request && performance.now() >= listing.refreshAt) readKeys();
+  else showKeys(); // the TTLs count down
 }
 
-/** Returns the query for `number` keys from `rows[at]` on, and the index `from` of its cursor: the last earlier key that is short enough for a URL. */
-function queryFrom(rows, at, number) {
-  const from = rows.slice(0, at).map(({ key }) => encodeURIComponent(key).length <= MAX_CURSOR_LENGTH).lastIndexOf(true);
-  const limit = Math.min(MAX_LIMIT, number + at - 1 - from);
-  return { from, query: { prefix: listing.prefix, limit, ...(from < 0 ? {} : { after: rows[from].key }) } };
-}
-
-/** Appends the next page of keys. */
-async function loadMoreKeys() {
-  const { from, query } = queryFrom(listing.rows, listing.rows.length, PAGE);
-  const page = await fetchPage(query);
-  if (!page) return;
-  const before = listing.rows.length;
-  listing.rows = [...listing.rows.slice(0, from + 1), ...rowsOf(page)];
-  listing.hasMore = page.next !== null && listing.rows.length > before;
-  listing.limit = Math.min(MAX_LIMIT, Math.max(listing.limit + PAGE, listing.rows.length));
-  showKeys();
-  announce(byId('found').textContent);
-}
-
-/** Fetches one page of `/keys`. Returns null if the request failed, or if a newer request aborted it. */
-async function fetchPage(parameters) {
-  listing.request.abort();
-  const request = listing.request = new AbortController();
+/** Reads and shows the rows, in place of a running read. Unlike a read of the values, a listing doesn't delay their eviction. */
+async function readKeys() {
+  listing.request?.abort.abort();
+  const request = listing.request = { abort: new AbortController(), changes: [] };
+  const { prefix, limit } = listing;
+  listing.isOutdated = false;
   try {
-    const page = await fetchJson('/keys', { values: 1, ...parameters }, request.signal);
-    listing.error = '';
-    return request.signal.aborted ? null : page;
+    const text = await fetchText('/keys', { prefix, limit, values: 1, preview: 1 }, request.abort.signal);
+    if (listing.request !== request) return;
+    const { keys, entries, next } = JSON.parse(text);
+    Object.assign(listing, {
+      rows: keys.map((key) => ({ key, entry: entries[key] })),
+      hasMore: next !== null,
+      isLongest: limit === MAX_LIMIT || (next !== null && keys.length < limit),
+      problem: '',
+      refreshAt: performance.now() + text.length / REFRESH_BYTES_PER_MS,
+    });
   } catch (error) {
-    if (!request.signal.aborted) {
-      listing.error = error instanceof TokenRequired ? '' : `can't list the keys: ${error.message}`;
-      showKeys();
-    }
-    return null;
+    if (listing.request !== request) return;
+    Object.assign(listing, {
+      rows: listing.rows.filter(({ key }) => key.startsWith(prefix)),
+      isOutdated: true,
+      problem: `can't list the keys: ${error.message}; retrying`,
+    });
   }
+  listing.request = null;
+  applyChanges(request.changes);
 }
 
-const rowsOf = (page) => page.keys.map((key) => ({ key, entry: page.entries[key] }));
-
-/**
- * Reads the expiries of the rows with a TTL again, because a renewal causes no watch event. It lists the keys, since a
- * read would delay their eviction. An event replaces its row, so a late answer can't undo the event.
- */
-async function refreshExpiries() {
-  const began = performance.now(), rows = [...listing.rows];
-  if (began < listing.refreshAt) return;
-  listing.refreshAt = Infinity;
-  const unread = rows.map(({ entry }) => Boolean(entry.expiry));
-  let size = 0;
-  try {
-    // A page ends early if its values are large.
-    for (let at = unread.indexOf(true); at >= 0; at = unread.indexOf(true, at + 1)) {
-      const text = await fetchText('/keys', { values: 1, ...queryFrom(rows, at, unread.lastIndexOf(true) + 1 - at).query });
-      size += text.length;
-      const page = JSON.parse(text), entries = new Map(Object.entries(page.entries));
-      rows.forEach(({ key, entry }, index) => {
-        if (entries.has(key)) entry.expiry = entries.get(key).expiry;
-        if (page.next === null || !isBefore(page.next, key)) unread[index] = false;
-      });
-      if (unread[at]) break; // the rows are out of date, and events are about to replace them
-    }
-  } catch {
-    // The page's next refresh tries again, or shows that the node doesn't answer.
-  }
-  listing.refreshAt = began + size / REFRESH_BYTES_PER_MS;
+function onSearch() {
+  clearTimeout(listing.searchTimer);
+  listing.searchTimer = setTimeout(() => {
+    Object.assign(listing, { prefix: byId('search').value, limit: PAGE });
+    rememberPrefix();
+    readKeys().then(() => announce(byId('found').textContent));
+  }, SEARCH_MS);
 }
 
-/** Applies watch events, oldest first, to the list of keys. Ignores keys outside the prefix or beyond the loaded rows. */
+/** Keeps the prefix for a reload and for Back. It stays out of the URL, because a key may be a session ID. */
+function rememberPrefix() {
+  history.replaceState({ prefix: listing.prefix }, '');
+}
+
+function onShowMore() {
+  listing.limit = Math.min(MAX_LIMIT, listing.limit + PAGE);
+  readKeys().then(() => announce(byId('found').textContent));
+}
+
+/** Applies watch events, oldest first, to the rows. Ignores keys outside the prefix or after the last row. */
 function applyChanges(changes) {
   for (const { kind, data } of changes) {
     if (!data.key.startsWith(listing.prefix)) continue;
+    listing.request?.changes.push({ kind, data });
     const at = indexOfKey(data.key);
     const there = at < listing.rows.length && listing.rows[at].key === data.key;
-    if (kind === 'delete') listing.rows.splice(at, there ? 1 : 0);
-    else if (there) listing.rows[at] = { key: data.key, entry: data };
+    if (kind === 'delete') {
+      listing.rows.splice(at, there ? 1 : 0);
+      if (there && listing.hasMore) listing.isOutdated = true; // the next key moves up
+    } else if (there) listing.rows[at] = { key: data.key, entry: data };
     else if (at < listing.rows.length || !listing.hasMore) listing.rows.splice(at, 0, { key: data.key, entry: data });
   }
   if (listing.rows.length > listing.limit) {
     listing.rows.length = listing.limit;
     listing.hasMore = true;
   }
-  // Refill the list from the node when deletes have removed more than half of its rows.
-  if (listing.hasMore && listing.rows.length < listing.limit / 2) reloadKeys();
   showKeys();
 }
 
@@ -143,50 +130,19 @@ function rank(unit) {
 }
 
 function showKeys() {
-  syncChildren(byId('key-rows'), listing.rows, ({ key }) => key, makeKeyRow, updateKeyRow);
-  byId('more').hidden = !listing.hasMore;
+  const list = byId('key-rows'), more = byId('more'), shownBefore = list.children.length;
+  syncChildren(list, listing.rows, ({ key }) => key, makeKeyRow, updateKeyRow);
+  const canGrow = listing.hasMore && !listing.isLongest;
+  if (!canGrow && document.activeElement === more) {
+    const firstNew = list.children[shownBefore] || list.lastChild;
+    (firstNew?.querySelector('summary') || byId('search')).focus();
+  }
+  more.hidden = !canGrow;
+  setText(byId('found'), listing.problem || describeRows());
+}
+
+function describeRows() {
   const number = pluralize(listing.rows.length, 'key');
-  const found = listing.hasMore ? `first ${number}` : listing.rows.length ? number : 'no keys';
-  setText(byId('found'), listing.error || found);
-}
-
-function makeKeyRow() {
-  const row = html('li', {}, html('details', {}, html('summary', {}, html('bdi', { class: 'key' }), ' ',
-    html('bdi', { class: 'value' }), ' ', html('span', { class: 'ttl quiet' }), ' ', html('time', { class: 'quiet' })),
-  html('div', { class: 'whole' })));
-  row.firstChild.addEventListener('toggle', () => showDetails(row.firstChild));
-  return row;
-}
-
-const entryOf = new WeakMap();
-
-function updateKeyRow(row, { key, entry }) {
-  const details = row.firstChild;
-  const [name, value, ttl, when] = details.firstChild.children;
-  setText(ttl, formatTtl(entry.expiry));
-  const expires = details.querySelector('.expires');
-  if (expires) setText(expires, formatExpiry(entry));
-  const before = entryOf.get(details);
-  if (before && before.entry === entry) return;
-  entryOf.set(details, { key, entry });
-  showText(name, key);
-  showValue(value, entry);
-  setText(when, formatWritten(entry));
-  if (details.open) showDetails(details);
-}
-
-/** Renders an entry's full key, value and metadata when its <details> element opens, and removes them when it closes. */
-function showDetails(details) {
-  const whole = details.lastChild;
-  if (!details.open) return whole.replaceChildren();
-  const { key, entry } = entryOf.get(details);
-  const name = html('pre'), value = html('pre');
-  showText(name, key, MAX_DETAILS, true);
-  if (entry.value === undefined) value.append(hexDump(bytesOf(entry)));
-  else showText(value, entry.value, MAX_DETAILS, true);
-  const size = entry.value === undefined ? bytesOf(entry).length : new TextEncoder().encode(entry.value).length;
-  const facts = [['Key', name], [entry.type ? 'Value, as JSON' : `Value, ${bytes(size)}`, value], ['Written', formatWritten(entry)],
-    ['Written by', isSeed(entry) ? 'SEED_FILE' : podNameOf(entry.origin)],
-    ['Expires', html('span', { class: 'expires' }, formatExpiry(entry))], ['Type', entry.type || entry.contentType || 'string']];
-  whole.replaceChildren(html('dl', {}, ...facts.map(([term, text]) => html('div', {}, html('dt', {}, term), html('dd', {}, text)))));
+  if (!listing.hasMore) return listing.rows.length ? number : 'no keys';
+  return `first ${number}${listing.isLongest ? '; type a longer prefix to see others' : ''}`;
 }

@@ -2,7 +2,6 @@
 // The status page's main loop: refreshes the page every two seconds while its browser tab is visible.
 
 const REFRESH_SECONDS = 2;
-const SEARCH_MS = 250;
 
 let refreshTimer = 0;
 
@@ -15,7 +14,8 @@ async function refresh() {
   const [stats, report] = answers;
   rememberPodNames([{ origin: stats.get('origin'), name: stats.get('name') }, ...report.peers, ...report.lastSeen]);
   showNode(stats, peersOf(report));
-  if (!hasMeasured && !stats.get('notReadyBecause')) measureUsage();
+  refreshUsage(stats);
+  refreshKeys();
   if (!document.hidden) watch();
 }
 
@@ -26,30 +26,47 @@ function showNode(stats, peers) {
   const running = `version ${stats.get('version')}, running for ${formatDuration(Number(stats.get('upTimeSecs')))}`;
   setText(byId('identity'), `${stats.get('cluster')}, ${running}`);
   setText(byId('contents'), `${pluralize(Number(stats.get('entries')), 'key')}, ${percent(Number(stats.get('fill')))} full`);
-  const [kind, message] = verdictOf(peers);
+  const [kind, message] = verdictOf(stats, peers);
   if (document.body.classList.contains('disconnected')) announce('Connected again');
   showVerdict(kind, message);
   document.title = `${name}: ${message} · Gossipcar`;
   document.body.classList.remove('disconnected');
-  byId('token-form').hidden = true;
+  showSignedIn();
   showPicture(peers);
   showPeerList(peers);
   recordTraffic(stats, now);
   showTraffic(now);
   showFacts(stats);
-  if (listing.rows.length) refreshExpiries().then(showKeys); // their TTLs count down
+  showNotice('refusal', '', '');
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
   byId('not-ready').classList.toggle('plain', stats.get('stalled') === 'no');
   showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
+  showNotice('different', 'Peers differ', differenceWarning(peers));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
   showNotice('notes', 'Note', JSON.parse(stats.get('notes') || '[]').map(({ text }) => text).join('. '));
-  showWarnings(JSON.parse(stats.get('warnings') || '[]'));
+  showWarnings([stats.get('storeWarning'), ...JSON.parse(stats.get('warnings') || '[]').map(({ text }) => text)].filter(Boolean));
+}
+
+/** Returns the page's headline, as [severity, message]. Peers that are in sync don't show that this node has the map. */
+function verdictOf(stats, peers) {
+  const [kind, message] = peers.length ? syncVerdictOf(peers) : ['good', 'no peers'];
+  if (stats.get('notReadyBecause')) {
+    return [stats.get('stalled') === 'no' && kind !== 'warn' ? 'plain' : 'warn', `Not ready · ${message}`];
+  }
+  if (stats.get('incompleteBecause')) return ['warn', `Map may be incomplete · ${message}`];
+  return [kind, peers.length ? message : `Ready · ${message}`];
 }
 
 function showWarnings(warnings) {
   byId('warnings').hidden = !warnings.length;
-  syncChildren(byId('warnings'), warnings, ({ text }) => text, ({ text }) => html('p', {}, `Warning: ${text}`));
+  syncChildren(byId('warnings'), warnings, (text) => text, (text) => html('p', {}, `Warning: ${text}`));
+}
+
+/** Shows `text` after a label in the notice with this ID, or hides the notice if there is no text. */
+function showNotice(id, label, text) {
+  byId(id).hidden = !text;
+  setText(byId(id), text ? `${label}: ${text}.` : '');
 }
 
 function showVerdict(kind, message) {
@@ -57,24 +74,20 @@ function showVerdict(kind, message) {
   setText(byId('verdict'), message);
 }
 
-/** Shows that the node requires a token or does not answer. The last known data stays on the page, dimmed. */
+/** Shows why a refresh has failed. The last known data stays on the page, dimmed. */
 function showError(error) {
-  const wanted = error instanceof TokenRequired;
-  byId('token-form').hidden = !wanted;
-  const message = wanted ? 'This node requires a token' : 'This node does not answer';
-  showVerdict(wanted ? 'warn' : 'bad', message);
+  const wantsToken = error instanceof TokenRequired;
+  const [kind, message] = wantsToken ? ['warn', token.value ? 'Wrong token' : 'This node requires a token']
+    : ['bad', error instanceof Refused ? 'This node answers with an error' : 'This node does not answer'];
+  showVerdict(kind, message);
+  showNotice('refusal', 'Error', error instanceof Refused && !wantsToken ? error.message : '');
   announce(message);
   document.title = `${message} · Gossipcar`;
   document.body.classList.add('disconnected');
-  if (wanted) stopWatching();
-}
-
-function onToken(event) {
-  event.preventDefault();
-  token.value = byId('token').value.trim();
-  byId('token').value = '';
-  stopWatching();
-  refresh();
+  if (wantsToken) {
+    showTokenForm();
+    stopWatching();
+  }
 }
 
 /** Stops refreshing and watching while the browser tab is hidden, and resumes when the tab is visible again. */
@@ -85,32 +98,14 @@ function onVisibility() {
   else refresh();
 }
 
-let searchTimer = 0;
-
-function onSearch() {
-  clearTimeout(searchTimer);
-  searchTimer = setTimeout(() => {
-    Object.assign(listing, { prefix: byId('search').value, limit: PAGE });
-    reloadKeys().then(() => announce(byId('found').textContent));
-  }, SEARCH_MS);
-}
-
-function onPause() {
-  live.paused = !live.paused;
-  set(byId('pause'), { 'aria-pressed': String(live.paused) });
-  showChanges();
-}
-
-byId('token-form').addEventListener('submit', onToken);
+byId('token-form').addEventListener('submit', onSignIn);
+byId('sign-out').addEventListener('click', onSignOut);
+document.querySelectorAll('footer a').forEach((link) => link.addEventListener('click', onReportLink));
 byId('search').addEventListener('input', onSearch);
-byId('more').addEventListener('click', loadMoreKeys);
+byId('more').addEventListener('click', onShowMore);
 byId('measure').addEventListener('click', measureUsage);
 byId('pause').addEventListener('click', onPause);
 document.addEventListener('visibilitychange', onVisibility);
+window.addEventListener('hashchange', rememberPrefix); // the skip link adds an entry to the tab's history
+byId('search').value = listing.prefix;
 refresh();
-
-/** Shows `text` after a label in the notice with this ID, or hides the notice if there is no text. */
-function showNotice(id, label, text) {
-  byId(id).hidden = !text;
-  setText(byId(id), text ? `${label}: ${text}.` : '');
-}

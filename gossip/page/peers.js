@@ -58,15 +58,28 @@ const expected = (peers) => peers.length - inState(peers, 'leaving') - inState(p
 /** Returns whether a peer has a lasting difference or doesn't answer. The other states are normal. */
 const hasProblem = (peers) => peers.some((peer) => peer.state === 'other' || peer.state === 'silent');
 
-/** Returns the cluster's overall sync status for the page header, as [severity, message]. */
-function verdictOf(peers) {
-  const same = inState(peers, 'same'), silent = inState(peers, 'silent'), all = expected(peers);
-  if (!peers.length) return ['plain', 'No peers yet'];
+/** Returns the sync status of one or more peers for the page header, as [severity, message]. */
+function syncVerdictOf(peers) {
+  const same = inState(peers, 'same'), all = expected(peers);
   if (!all) return ['plain', inState(peers, 'leaving') ? 'All peers are stopping' : 'All peers have stopped'];
-  if (same === all) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
-  const share = `${count(same)} of ${pluralize(all, 'peer')} in sync`;
-  if (!hasProblem(peers)) return [same ? 'good' : 'plain', `${share}, none out of sync`];
-  return ['warn', `${share}${silent ? `, ${count(silent)} without an answer` : ''}`];
+  if (same === peers.length) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
+  const counted = (state, words = STATES[state].words) => (inState(peers, state) ? [`${count(inState(peers, state))} ${words}`] : []);
+  const problems = [...counted('other'), ...counted('silent', 'without an answer')];
+  const parts = [
+    `${same === all ? '' : `${count(same)} of `}${pluralize(all, 'peer')} in sync`,
+    ...(problems.length || same === all ? problems : ['none out of sync']),
+    ...counted('leaving'),
+    ...counted('left'),
+  ];
+  return [hasProblem(peers) ? 'warn' : same ? 'good' : 'plain', parts.join(', ')];
+}
+
+/** Returns the warning about peers with a lasting difference; empty if there are none. */
+function differenceWarning(peers) {
+  const different = inState(peers, 'other');
+  if (!different) return '';
+  return `syncs with ${pluralize(different, 'peer')} keep leaving differences, so pods may return different values. ` +
+    'See docs/runbook.md#gossipcarnotagreeing';
 }
 
 function syncStatus(peer) {

@@ -14,8 +14,8 @@ from gossip.frontends.http.reports.usage import report_usage
 from gossip.frontends.http.router import Route, Router
 from gossip.frontends.http.watch import watch
 from gossip.frontends.services import Services
-from gossip.net.http.request import Request
-from gossip.net.http.response import TEXT, Response
+from gossip.net.http.request import Endpoint, Request
+from gossip.net.http.response import TEXT, HttpError, Response
 from gossip.net.http.server import HttpServer
 from gossip.net.limits import Limits
 from gossip.store.table import StoreLimits
@@ -40,11 +40,14 @@ class FakeNode:
 
     def __init__(self) -> None:
         self._api = Api(limits=StoreLimits(value_bytes=2**20), node_id=0xABCD)
-        self.store = self._api.store
+        self.store, self.request = self._api.store, self._api.request
+        self.wall = self._api.wall
+        """The store's clock, which stands still at 2023-11-14 22:13:20 UTC until a test moves it."""
         self.peers: list[dict[str, Any]] = []
         self.silent_addresses: list[str] = []
         self.unpicked_addresses: list[str] = []
         self.token = ""
+        self.failing_paths: set[str] = set()
         self.stats: dict[str, object] = {
             "upTimeSecs": 93784, "upSince": "2027-01-15T08:00:00Z", "nOutSyncs": 9, "nInSyncs": 9, "nBadHttpReqs": 0,
             "nGoodHttpReqs": 0, "name": "fake-0", "origin": "000000000000abcd", "entries": 12, "bytes": 4711,
@@ -69,6 +72,14 @@ class FakeNode:
     def _get_stats(self, services: Services, request: Request) -> Response:
         return Response(200, ("".join(f"{name}={value}\n" for name, value in self.stats.items()).encode(),), TEXT)
 
+    def _unless_failing(self, endpoint: Endpoint) -> Endpoint:
+        def answer(request: Request) -> Response:
+            if request.head.path.decode() in self.failing_paths:
+                raise HttpError(503, "the node is busy")
+            return endpoint.answer(request)
+
+        return endpoint._replace(answer=answer)
+
     @contextmanager
     def running(self) -> Iterator["FakeNode"]:
         routes = (
@@ -81,7 +92,9 @@ class FakeNode:
         )
         services = replace(self._api.services, monotonic=time.monotonic)
         router = Router([route.bind(services) for route in routes], services.ignored_input, {})
-        access = AccessControl(router, tokens=lambda: (self.token.encode(),) if self.token else ())
+        access = AccessControl(
+            lambda head: self._unless_failing(router(head)), tokens=lambda: (self.token.encode(),) if self.token else ()
+        )
         server = HttpServer("127.0.0.1", 0, access, Limits(), route_version=access.version)
         server.start()
         self.url = f"http://127.0.0.1:{server.port}"

@@ -1,6 +1,7 @@
 """The status page in many states, with a fake node: what it says, accessibility, and speed."""
 
 import json
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -20,7 +21,11 @@ from tests.integration.page.fake_node import FakeNode, peer
 AXE = files("axe_core_python").joinpath("axe.min.js").read_text(encoding="utf-8")
 AXE_RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "best-practice"]
 
-VERDICTS = {0: "No peers yet", 3: "2 of 3 peers in sync", 50: "48 of 51 peers in sync, 2 without an answer"}
+VERDICTS = {
+    0: "Ready · no peers",
+    3: "2 of 3 peers in sync, 1 different",
+    50: "48 of 51 peers in sync, 1 different, 2 without an answer, 1 stopping",
+}
 
 
 def fill(node: FakeNode, peers: int) -> None:
@@ -45,7 +50,7 @@ def facts(browser: Browser) -> dict[str, str]:
 
 def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: FakeNode) -> None:
     browser.open(node.url)
-    browser.wait_for_text("#verdict", "No peers yet")
+    browser.wait_for_text("#verdict", "Ready · no peers")
     assert "--peers=host:46747" in browser.text("#alone")
     assert browser.element("#picture").get_attribute("aria-label") == "This node, with no peers"
     assert browser.text("#identity") == "cars, version 1.2.3, running for 1 d 2 h"
@@ -63,6 +68,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
         "Exists since": "2027-01-14 08:00:00 UTC",
         "Eviction policy": "volatile-lru",
         "LRU evictions": "0",
+        "Writes refused, map full": "0",
         "Hit rate": "\N{EN DASH}",
         "Atomic": "0",
         "Atomic, failed": "0",
@@ -91,7 +97,7 @@ def test_current_problems_are_marked_and_past_ones_dated(browser: Browser, node:
         "travelSecsP99": "inf",
     }
     browser.open(node.url)
-    browser.wait_for_text("#verdict", "No peers yet")
+    browser.wait_for_text("#verdict", "Ready · no peers")
     assert browser.texts(".problem dd") == [
         "4 (redis; last just now)",
         "8 (redis lpush, redis zpopmin, redis xadd, …; last 15 min ago)",
@@ -131,12 +137,61 @@ def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser,
         "Near a limit within the last hour: the size of a value at 87.5 % (split the value, or raise MAX_VALUE_BYTES); "
         "the connections to a port at 90 % (make the clients' pools smaller, or raise MAX_CONNECTIONS)."
     )
+    assert re.fullmatch(
+        "A value is near its limit: the largest had 87.5 % of it at [-: 0-9]+ UTC; "
+        'see "What fills the map", and split the value, or raise MAX_VALUE_BYTES.',
+        browser.text("#large-value"),
+    )
     node.store.put(b"<b>", b"")
     browser.wait(lambda: "<b>" in browser.texts("#key-rows .key"), "the new key, whose row moves the button")
     browser.element("#measure").click()
     browser.wait(lambda: browser.texts("#prefix-rows th") == ["queue:", "session:", "no prefix"], "the new prefix")
     assert browser.texts("#largest-rows th") == ["queue:index", "session:8f3a9c", "<b>"]
     assert browser.console() == []
+
+
+def test_usage_follows_an_empty_map_and_then_says_that_it_is_outdated(browser: Browser, node: FakeNode) -> None:
+    node.stats |= {"entries": 0, "bytes": 0}
+    browser.open(node.url)
+    browser.wait_for_text("#usage-state", "this node has no keys")
+    node.store.put(b"a", b"1")
+    node.stats |= {"entries": 1, "bytes": 2}
+    browser.wait_for_text("#usage-state", "2 B in 1 key")
+    assert "Outdated" not in browser.text(".usage")
+    node.store.put(b"b", b"2")
+    node.stats |= {"entries": 2, "bytes": 4}
+    browser.wait_for_text(".usage", "Outdated: the map has changed since.")
+    assert "2 B in 1 key" in browser.text("#usage-state"), "the node walks a map with keys only on request"
+    browser.element("#measure").click()
+    browser.wait_for_text("#usage-state", "4 B in 2 keys")
+    assert "Outdated" not in browser.text(".usage")
+
+
+@pytest.mark.parametrize(
+    ("stats", "states", "verdict", "severity"),
+    [
+        ({"notReadyBecause": "it copies", "stalled": "no"}, [], "Not ready · no peers", "plain"),
+        ({"notReadyBecause": "DNS fails", "stalled": "yes"}, ["in sync"], "Not ready · The peer is in sync", "warn"),
+        ({"incompleteBecause": "no copy"}, ["in sync"] * 2, "Map may be incomplete · All 2 peers in sync", "warn"),
+        ({}, ["in sync", "leaving"], "1 peer in sync, 1 stopping", "good"),
+    ],
+    ids=["starting", "stalled", "incomplete", "stopping peer"],
+)
+def test_header_tells_more_than_the_peers_in_sync(
+    browser: Browser, node: FakeNode, stats: dict[str, str], states: list[str], verdict: str, severity: str
+) -> None:
+    node.stats |= stats
+    node.peers = [peer(number, syncState=state) for number, state in enumerate(states, 1)]
+    browser.open(node.url)
+    browser.wait(lambda: browser.text("#verdict") == verdict, "the verdict")
+    assert browser.element("#verdict").get_attribute("class") == f"verdict {severity}"
+
+
+def test_error_of_the_node_is_not_called_silence(browser: Browser, node: FakeNode) -> None:
+    node.failing_paths = {"/stats"}
+    browser.open(node.url)
+    browser.wait_for_text("#verdict", "This node answers with an error")
+    assert browser.text("#refusal") == "Error: the node is busy."
 
 
 def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: FakeNode) -> None:
@@ -158,9 +213,14 @@ def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: Fake
     assert " ".join(rows[1].split()) == "2 pod-2 10.0.0.2:46747 1.2.3 no, for 13 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
     assert browser.texts("#marks .other text") == ["2"]
     assert browser.texts("#legend span") == ["in sync", "different"]
+    assert browser.text("#different") == (
+        "Peers differ: syncs with 1 peer keep leaving differences, so pods may return different values. "
+        "See docs/runbook.md#gossipcarnotagreeing."
+    )
     assert not browser.element("#alone").is_displayed()
     node.peers[1] |= {"syncState": "in sync", "syncSinceSecs": 0.1}
     browser.wait_for_text("#verdict", "All 3 peers in sync")
+    assert not browser.element("#different").is_displayed()
 
 
 def test_peer_that_does_not_answer_is_not_in_sync(browser: Browser, node: FakeNode) -> None:
@@ -243,6 +303,7 @@ def test_page_works_with_the_keyboard_alone(browser: Browser, node: FakeNode) ->
     assert focus.active_element.get_attribute("id") == "search"
     press(browser, "Tab", "Enter")
     assert focus.active_element.tag_name == "summary"
+    assert focus.active_element.value_of_css_property("outline-offset") == "-2px", "the list clips what is outside"
     browser.wait(lambda: browser.texts("#key-rows pre") == ["key/00", "some value"], "the details")
     browser.run("document.getElementById('pause').focus()")
     press(browser, " ")
@@ -250,6 +311,10 @@ def test_page_works_with_the_keyboard_alone(browser: Browser, node: FakeNode) ->
     node.store.put(b"key/00", b"new value")
     browser.wait(lambda: browser.texts("#key-rows pre") == ["key/00", "new value"], "the new value")
     assert browser.texts("#change-rows li") == [], "changes are paused"
+    browser.run("document.getElementById('more').focus()")
+    press(browser, "Enter")
+    browser.wait_for_text("#found", "60 keys")
+    assert focus.active_element.text.startswith("key/50"), "the first new row takes the focus from the hidden button"
 
 
 def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNode) -> None:
@@ -257,7 +322,7 @@ def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNod
         return browser.texts(".spark b")
 
     browser.open(node.url)
-    browser.wait_for_text("#verdict", "No peers yet")
+    browser.wait_for_text("#verdict", "Ready · no peers")
     browser.wait(lambda: rates() == ["0"] * 5, "the rates")
     node.stats |= {"nGoodHttpReqs": 1000, "nRedisReqs": 2000, "nEntriesIn": 400}
     browser.wait(lambda: rates()[0] != "0", "the requests")
@@ -267,22 +332,6 @@ def test_traffic_excludes_the_pages_own_requests(browser: Browser, node: FakeNod
     assert 1.95 < redis / requests < 2.1
     assert memcached == entries_out == 0
     assert "at most" in browser.run("return document.querySelector('.http svg').getAttribute('aria-label')")
-
-
-def test_page_asks_for_the_token_and_uses_it(browser: Browser, node: FakeNode) -> None:
-    node.token = "sesame"
-    fill(node, peers=3)
-    browser.open(node.url)
-    browser.wait_for_text("#verdict", "This node requires a token")
-    browser.element("#token").send_keys("sesame\n")
-    browser.wait_for_text("#verdict", "2 of 3 peers in sync")
-    assert not browser.element("#token-form").is_displayed()
-    browser.wait_for_text("#found", "first 50 keys")
-    browser.wait_for_text("#changes-state", "no changes yet")
-    node.store.put(b"key/00", b"another value")
-    browser.wait(lambda: browser.texts("#change-rows .value") == ["another value"], "the change")
-    assert browser.texts("#key-rows .value")[0] == "another value"
-    browser.run("sessionStorage.clear()")
 
 
 @contextmanager
@@ -334,14 +383,14 @@ def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Brows
     assert min(longest) < max(1000, 5 * longest_idle), "milliseconds between two frames"
 
 
-def test_initial_values_have_no_date(browser: Browser, node: FakeNode) -> None:
+def test_initial_values_have_no_date_of_writing(browser: Browser, node: FakeNode) -> None:
     browser.open(node.url)
     browser.wait_for_text("#changes-state", "no changes yet")
     browser.wait_for_text("#found", "no keys")
     node.store.seed({b"flag": (b"on", b""), b"offer": (b"on", make_attributes(2 * 10**15))})
     node.store.changes.notify()
     browser.wait(lambda: browser.texts("#key-rows time") == ["initial value"] * 2, "the keys")
-    browser.wait(lambda: browser.texts("#change-rows time") == ["initial value"] * 2, "the changes")
+    browser.wait(lambda: browser.texts("#change-rows time") == ["2023-11-14 22:13:20"] * 2, "when they arrived")
     browser.element("#key-rows summary").click()
     details = ["flag", "on", "initial value", "SEED_FILE", "never", "string"]
     browser.wait(lambda: browser.texts("#key-rows dd") == details, "the details")

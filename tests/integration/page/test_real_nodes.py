@@ -8,6 +8,7 @@ import requests
 from gossip import __version__
 from tests.integration.page.browser import Browser
 from tests.support.cluster import cluster
+from tests.support.commands import run
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.watcher import Watcher
 
@@ -62,7 +63,7 @@ def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes:
     assert browser.texts("#change-rows .value") == ["blue", "green", "red"]
     assert browser.texts("#key-rows .key") == ["colour"]
     requests.delete(f"{nodes[2].url}/map?k=colour", timeout=5)
-    browser.wait(lambda: browser.texts("#change-rows .kind") == ["deleted", *["put"] * 3], "the delete")
+    browser.wait(lambda: browser.texts("#change-rows .kind") == ["removed", *["put"] * 3], "the delete")
     assert browser.texts("#key-rows .key") == []
     assert browser.text("#found") == "no keys"
     assert browser.console() == []
@@ -71,8 +72,8 @@ def test_changes_at_another_node_appear_without_polling(browser: Browser, nodes:
 def test_ttl_counts_down_by_the_nodes_clock(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
     browser.wait_for_text("#changes-state", "no changes yet")
-    assert browser.texts(".keys .headings span") == ["Key", "Value", "TTL", "Written"]
-    assert browser.texts(".changes .headings span") == ["Change", "Key", "Value", "Time"]
+    assert browser.texts(".keys .headings span") == ["Key", "Value", "TTL", "Written, UTC"]
+    assert browser.texts(".changes .headings span") == ["Change", "Key", "Value", "Time, UTC"]
     browser.run("const now = Date.now; Date.now = () => now() + 2 * 86400 * 1000")
     put(nodes[1], {"flag": "on"})
     for key, ttl in (("lease", 3000), ("session", 14 * 86400 + 1800)):
@@ -152,7 +153,7 @@ def test_page_reconnects_to_a_restarted_node(browser: Browser) -> None:
     browser.wait_for_text("#verdict", "This node does not answer")
     assert browser.texts("#announcement") == ["This node does not answer"]
     with RunningNode("--my-pod-name=second", client_port=node.client_port) as node:
-        browser.wait_for_text("#verdict", "No peers yet")
+        browser.wait_for_text("#verdict", "Ready · no peers")
         assert browser.texts("#announcement") == ["Connected again"]
         assert browser.text("h1") == "second"
         browser.wait(lambda: browser.texts("#key-rows .key") == [], "the empty map", 15)
@@ -205,3 +206,15 @@ def test_page_shows_an_equals_sign_that_the_statistics_escape(browser: Browser) 
     with RunningNode("--my-pod-name=a=b") as node:
         browser.open(node.url)
         browser.wait_for_text("h1", "a=b")
+
+
+def test_full_map_has_the_doctors_warning_and_counts_refused_writes(browser: Browser) -> None:
+    with RunningNode("--max-store-bytes=100Ki") as node:
+        assert [node.put(f"k{number}", bytes(32_000)) for number in range(4)] == [201, 201, 201, 507]
+        browser.open(node.url)
+        warning = "values that can't be evicted take 94% of the map: list your cache in CACHE_PREFIXES"
+        browser.wait_for_text("#warnings", f"Warning: {warning}")
+        assert browser.texts(".facts .problem dt") == ["Writes refused, map full"]
+        assert browser.text(".facts .problem dd").startswith("1 (http; last ")
+        assert f"warning  store: {warning}" in run(["doctor", "--url", node.url], {})[1].decode()
+        wait_until(lambda: f'msg="the map is nearly full" problem="{warning}' in node.log)

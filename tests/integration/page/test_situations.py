@@ -65,8 +65,6 @@ class Pods:
         nodes = [*self.running.values()]
         wait_until(lambda: not any(node.stats()["notReadyBecause"] for node in nodes) and are_in_sync(nodes), 60)
         wait_until(lambda: know_each_other({self.address(number): node for number, node in self.running.items()}))
-        # A node learns a peer's name from a sync that the peer begins.
-        wait_until(lambda: all(peer["name"] for node in nodes for peer in peers_of(node)["peers"]))
 
     def stop(self, number: int) -> None:
         node = self.running.pop(number)
@@ -167,8 +165,10 @@ NOT_REACHABLE, STOPPED = "peer not reachable", "peer has stopped"
 SITUATIONS: dict[str, tuple[Callable[[Pods], None], list[str], Truth]] = {
     "healthy": (healthy, [], Truth("All 2 peers in sync")),
     "starting": (starting, [], Truth("2 of 3 peers in sync, none out of sync")),
-    "just after a rollout": (just_after_a_rollout, [], Truth("All 2 peers in sync", (), (1, 2, 3), STOPPED)),
-    "scaled down": (scaled_down, [], Truth("The peer is in sync", (), (1,), STOPPED)),
+    "just after a rollout": (
+        just_after_a_rollout, [], Truth("2 peers in sync, 3 stopped", (), (1, 2, 3), STOPPED)
+    ),
+    "scaled down": (scaled_down, [], Truth("1 peer in sync, 1 stopped", (), (1,), STOPPED)),
     "killed": (killed, [], Truth(ONE_SILENT, (1,), (), NOT_REACHABLE)),
     "killed before this pod started": (
         killed_before_this_pod_started, [], Truth("2 of 3 peers in sync, 1 without an answer", (1,), (), NOT_REACHABLE)

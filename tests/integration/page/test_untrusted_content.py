@@ -18,6 +18,10 @@ MARKUP = [
     "constructor",
 ]
 
+WOMAN_AT_A_LAPTOP = "\U0001f469\u200d\U0001f4bb"
+PERSIAN = "\u0645\u06cc\u200c\u062e\u0648\u0627\u0647\u0645"
+SCOTTISH_FLAG = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"
+
 SHOWN_AS = {
     "\u202egnp.exe": "U+202Egnp.exe",
     "a\u200fb": "aU+200Fb",
@@ -27,6 +31,9 @@ SHOWN_AS = {
     "\ue000": "U+E000",
     "\U0001f600": "\U0001f600",
     "日本語": "日本語",
+    "a\u200db": "aU+200Db",
+    "\u0645\u06cc\u200c": "\u0645\u06ccU+200C",
+    **{text: text for text in (WOMAN_AT_A_LAPTOP, PERSIAN, SCOTTISH_FLAG)},
 }
 
 
@@ -53,7 +60,7 @@ def test_markup_is_shown_as_text_and_never_run(browser: Browser, node: FakeNode)
     for row in browser.driver.find_elements("css selector", "#key-rows details"):
         browser.run("arguments[0].open = true", row)
     browser.wait(lambda: len(browser.texts("#key-rows .whole dl")) == 8, "the details")
-    assert browser.run("return document.querySelectorAll('script, img, style').length") == 12, "the page's own"
+    assert browser.run("return document.querySelectorAll('script, img, style').length") == 14, "the page's own"
     assert "harmed" not in browser.driver.title.partition(":")[2]
     assert browser.console() == []
     assert browser.requests_elsewhere(node.url) == []
@@ -63,9 +70,27 @@ def test_invisible_characters_are_named(browser: Browser, node: FakeNode) -> Non
     for key in SHOWN_AS:
         node.store.put(key.encode(), b"")
     browser.open(node.url)
-    browser.wait_for_text("#found", "8 keys")
+    browser.wait_for_text("#found", "13 keys")
     assert sorted(shown_keys(browser)) == sorted(SHOWN_AS.values())
-    assert browser.texts("#key-rows .value") == ["empty"] * 8
+    assert browser.texts("#key-rows .value") == ["empty"] * 13
+
+
+def test_right_to_left_text_ends_on_the_left(browser: Browser, node: FakeNode) -> None:
+    node.store.put(b"k", f"{PERSIAN}!".encode())
+    browser.open(node.url)
+    browser.wait_for_text("#found", "1 key")
+    browser.element("#key-rows summary").click()
+    browser.wait(lambda: browser.texts("#key-rows pre") == ["k", f"{PERSIAN}!"], "the details")
+    first, last = browser.run("""
+        const text = document.querySelectorAll('#key-rows pre')[1].firstChild;
+        return [0, text.length - 1].map((at) => {
+          const range = new Range();
+          range.setStart(text, at);
+          range.setEnd(text, at + 1);
+          return range.getBoundingClientRect().left;
+        });
+    """)
+    assert last < first
 
 
 def test_new_keys_are_inserted_in_utf_8_order(browser: Browser, node: FakeNode) -> None:
@@ -95,9 +120,10 @@ def test_paging_works_with_keys_too_long_for_a_query(browser: Browser, node: Fak
     [
         (b"two\nlines\n", "two\\nlines\\n", "two\nlines\n"),
         (b"\x00\xff" * 9, "binary, 18 B", "0000  " + "00 ff " * 7 + "00 ff\n0010  00 ff"),
-        (b"x" * 20_000, "x" * 160 + "… and 19,840 characters more", "x" * 10_000 + "… and 10,000 characters more"),
+        (b"x" * 200, "x" * 160 + "… and 40 characters more", "x" * 200),
+        (b"x" * 20_000, "19.5 KiB " + "x" * 160 + "…", "x" * 10_000 + "… and 10,000 characters more"),
     ],
-    ids=["lines", "binary", "long"],
+    ids=["lines", "binary", "long", "larger than a preview"],
 )
 def test_value_has_a_summary_and_details(
     browser: Browser, node: FakeNode, value: bytes, summary: str, details: str
