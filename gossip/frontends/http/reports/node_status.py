@@ -20,11 +20,12 @@ from gossip.seeds.layer import SeedLayer
 from gossip.store.layer import StoreLayer
 from gossip.sync.layer import SyncLayer
 from gossip.sync.peers.health import Health, health_of
+from gossip.sync.peers.peer_stats import SyncState
 
 _MAX_LISTED_PEERS = 20
 """The most addresses in one line of `/stats`."""
 
-log = logging.getLogger("gossipcar.limits")
+log = logging.getLogger("gossipcar.node")
 
 
 @dataclass
@@ -47,7 +48,8 @@ class NodeStatus:
         self._mistyped_flags = MistypedFlags(self.storage.store)
         self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
         self.history = ProblemHistory(self.context)
-        self._had_store_warning = False
+        self._logged: set[str] = set()
+        """The log messages of the problems that have lasted since they were logged."""
 
     def tick(self) -> None:
         """Logs new warnings. Call this each second."""
@@ -55,15 +57,24 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
         self._copy_time.check(self.sync.bootstrap.is_ready)
-        self._log_new_store_warning()
+        self._log_once("the map is nearly full", store_warning(self.fill_stats()))
+        self._log_once("peers differ", self._difference_warning())
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
 
-    def _log_new_store_warning(self) -> None:
-        warning = store_warning(self.fill_stats())
-        if warning and not self._had_store_warning:
-            log.warning("the map is nearly full", extra={"problem": warning})
-        self._had_store_warning = bool(warning)
+    def _log_once(self, message: str, problem: str) -> None:
+        """Logs a problem when it begins. An empty `problem` has ended."""
+        if not problem:
+            self._logged.discard(message)
+        elif message not in self._logged:
+            self._logged.add(message)
+            log.warning(message, extra={"problem": problem})
+
+    def _difference_warning(self) -> str:
+        different = [peer for peer in self.sync.peers.stats.latest() if peer.sync_state is SyncState.DIFFERENT]
+        addresses = ", ".join(str(peer.address) for peer in different[:_MAX_LISTED_PEERS])
+        advice = "see docs/runbook.md#gossipcarnotagreeing"
+        return f"syncs with {addresses} keep leaving differences: {advice}" if different else ""
 
     def fill_stats(self) -> dict[str, str]:
         """Returns the lines of `/stats` that say how full the store is, and how much of it can be evicted."""
