@@ -40,7 +40,8 @@ function showNode(stats, peers) {
   showNotice('refusal', '', '');
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
   byId('not-ready').classList.toggle('plain', stats.get('stalled') === 'no');
-  showNotice('incomplete', 'The map may be incomplete', stats.get('incompleteBecause'));
+  const incomplete = stats.get('incompleteBecause');
+  showNotice('incomplete', 'The map may be incomplete', incomplete && `${incomplete}. See docs/runbook.md#gossipcarstartedwithoutmap`);
   showNotice('different', 'Peers differ', differenceWarning(peers));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));

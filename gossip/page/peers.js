@@ -125,7 +125,7 @@ function updatePeerRow(row, peer) {
   set(row, { class: peer.state });
   const [name, ...cells] = row.children;
   setText(name.querySelector('.tag'), String(peer.number));
-  showText(name.querySelector('.pod'), peer.podName || 'unnamed');
+  showText(name.querySelector('.pod'), peer.podName || 'name unknown');
   const release = name.querySelector('.release');
   showText(release, peer.older ? `older release ${peer.version}` : peer.version || '');
   release.classList.toggle('older', Boolean(peer.older));

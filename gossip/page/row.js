@@ -66,7 +66,7 @@ async function loadWholeValue(element, key) {
 /** Renders the start of a value in an element, and if that is not all, a button that downloads the value. */
 function showWholeValue(element, key, entry) {
   const isText = entry.value !== undefined;
-  const start = html('pre', isText ? { dir: 'auto', tabindex: 0 } : { class: 'hex', tabindex: 0 });
+  const start = html('pre', { dir: 'auto', tabindex: 0 });
   if (isText) showText(start, entry.value, MAX_DETAILS, true);
   else start.append(hexDump(bytesOf(entry)));
   const button = html('button', { type: 'button', class: 'download' }, 'Download the whole value');

@@ -135,11 +135,11 @@ function bytesOf(entry) {
   return Uint8Array.from(atob(entry.base64), (character) => character.charCodeAt(0));
 }
 
-/** Returns a hex dump of the first `limit` bytes of the array `all`, with 16 bytes on each line. */
+/** Returns a hex dump of the first `limit` bytes of the array `all`, with 8 bytes on each line, which fit on a phone. */
 function hexDump(all, limit = MAX_HEX_BYTES) {
   const lines = [];
-  for (let at = 0; at < Math.min(all.length, limit); at += 16) {
-    const line = [...all.subarray(at, Math.min(at + 16, limit))].map((byte) => byte.toString(16).padStart(2, '0'));
+  for (let at = 0; at < Math.min(all.length, limit); at += 8) {
+    const line = [...all.subarray(at, Math.min(at + 8, limit))].map((byte) => byte.toString(16).padStart(2, '0'));
     lines.push(`${at.toString(16).padStart(4, '0')}  ${line.join(' ')}`);
   }
   if (all.length > limit) lines.push(`and ${pluralize(all.length - limit, 'byte')} more`);

@@ -182,5 +182,5 @@ def test_row_has_a_marker_and_its_hex_dump_keeps_its_lines_on_a_phone(browser: B
     lines = """const range = new Range();
         range.selectNodeContents(document.querySelectorAll('#key-rows pre')[1]);
         return new Set([...range.getClientRects()].map(({ top }) => top)).size"""
-    assert browser.run(lines) == 2
+    assert browser.run(lines) == len(browser.texts("#key-rows pre")[1].splitlines()) == 4
     assert browser.run("return document.documentElement.scrollWidth") <= 360

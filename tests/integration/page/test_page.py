@@ -203,6 +203,7 @@ def test_open_peer_port_and_missing_readiness_are_shown(browser: Browser, node: 
     browser.wait(lambda: browser.texts("#warnings p") == [f"Warning: {text}" for text in warnings], "the warnings")
     browser.wait_for_text("#not-ready", "Not ready: DNS fails.")
     browser.wait_for_text("#incomplete", f"The map may be incomplete: {node.stats['incompleteBecause']}.")
+    assert browser.text("#incomplete").endswith(" See docs/runbook.md#gossipcarstartedwithoutmap.")
 
 
 def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: FakeNode) -> None:
@@ -228,6 +229,7 @@ def test_peer_that_does_not_answer_is_not_in_sync(browser: Browser, node: FakeNo
     browser.open(node.url)
     browser.wait_for_text("#verdict", "1 of 2 peers in sync, 1 without an answer")
     assert (browser.text("#picture #share"), browser.text("#picture #share-of")) == ("1", "of 2 in sync")
+    assert browser.texts("#peer-rows .pod") == ["pod-1", "name unknown"]
 
 
 def test_peers_that_are_starting_or_not_compared_yet_are_no_problem(browser: Browser, node: FakeNode) -> None:

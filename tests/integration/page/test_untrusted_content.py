@@ -76,11 +76,12 @@ def test_invisible_characters_are_named(browser: Browser, node: FakeNode) -> Non
 
 
 def test_right_to_left_text_ends_on_the_left(browser: Browser, node: FakeNode) -> None:
-    node.store.put(b"k", f"{PERSIAN}!".encode())
+    greeting = "\u0633\u0644\u0627\u0645!"
+    node.store.put(b"k", greeting.encode())
     browser.open(node.url)
     browser.wait_for_text("#found", "1 key")
     browser.element("#key-rows summary").click()
-    browser.wait(lambda: browser.texts("#key-rows pre") == ["k", f"{PERSIAN}!"], "the details")
+    browser.wait(lambda: browser.texts("#key-rows pre") == ["k", greeting], "the details")
     first, last = browser.run("""
         const text = document.querySelectorAll('#key-rows pre')[1].firstChild;
         return [0, text.length - 1].map((at) => {
@@ -119,7 +120,7 @@ def test_paging_works_with_keys_too_long_for_a_query(browser: Browser, node: Fak
     ("value", "summary", "details"),
     [
         (b"two\nlines\n", "two\\nlines\\n", "two\nlines\n"),
-        (b"\x00\xff" * 9, "binary, 18 B", "0000  " + "00 ff " * 7 + "00 ff\n0010  00 ff"),
+        (b"\x00\xff" * 9, "binary, 18 B", "0000  00 ff 00 ff 00 ff 00 ff\n0008  00 ff 00 ff 00 ff 00 ff\n0010  00 ff"),
         (b"x" * 200, "x" * 160 + "… and 40 characters more", "x" * 200),
         (b"x" * 20_000, "19.5 KiB " + "x" * 160 + "…", "x" * 10_000 + "… and 10,000 characters more"),
     ],
