@@ -46,7 +46,7 @@ function showNode(stats, peers) {
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
   showNotice('notes', 'Note', JSON.parse(stats.get('notes') || '[]').map(({ text }) => text).join('. '));
-  showWarnings([stats.get('storeWarning'), ...JSON.parse(stats.get('warnings') || '[]').map(({ text }) => text)].filter(Boolean));
+  showWarnings(JSON.parse(stats.get('warnings') || '[]').map(({ text }) => text));
 }
 
 /** Returns the page's headline, as [severity, message]. Peers that are in sync don't show that this node has the map. */

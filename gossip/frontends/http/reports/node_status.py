@@ -1,7 +1,6 @@
 """The node's state for `/stats`, `/peers`, `/metrics` and the health checks: warnings, uptime and threads."""
 
 import logging
-import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -10,11 +9,11 @@ from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
+from gossip.frontends.http.reports.store_warning import store_warning
 from gossip.input.flag_types import MistypedFlags
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
 from gossip.net.listener import Listener
-from gossip.observability.store_warning import store_warning
 from gossip.security.expiry import Expiry, note_expiries
 from gossip.seeds.layer import SeedLayer
 from gossip.store.layer import StoreLayer
@@ -57,7 +56,7 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
         self._copy_time.check(self.sync.bootstrap.is_ready)
-        self._log_once("the map is nearly full", store_warning(self.fill_stats()))
+        self._log_once("the map is nearly full", store_warning(self.storage.store))
         self._log_once("peers differ", self._difference_warning())
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
@@ -76,21 +75,11 @@ class NodeStatus:
         advice = "see docs/runbook.md#gossipcarnotagreeing"
         return f"syncs with {addresses} keep leaving differences: {advice}" if different else ""
 
-    def fill_stats(self) -> dict[str, str]:
-        """Returns the lines of `/stats` that say how full the store is, and how much of it can be evicted."""
-        store = self.storage.store
-        return {
-            "cachePrefixes": b",".join(store.cache_prefixes).decode(),
-            "fill": f"{store.capacity.fill():.4f}",
-            "unevictableFill": f"{store.capacity.unevictable_fill():.4f}",
-            "sessionFill": f"{math.ceil(store.cache.sparing.fill * 10_000) / 10_000:.4f}",  # 0 must mean no session
-            "cacheEntries": str(store.cache.count),
-        }
-
     def warnings(self) -> list[NodeWarning]:
         """Returns all that the node warns about now."""
         changing = [
             NodeWarning("memory", self.context.memory_limit.warning),
+            NodeWarning("store", store_warning(self.storage.store)),
             NodeWarning("sessions", self.keyspace.protection.warning),
             NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
             NodeWarning("sessions", self.storage.store.cache.sparing.warning),
