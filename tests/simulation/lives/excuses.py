@@ -41,7 +41,7 @@ class Excuse(Enum):
     START_BEHIND_OLD_DNS = KEEP_THE_MAP, "so new that a DNS cache doesn't list them yet"
 
     # For a pod that stays unready
-    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If ready pods have two cluster names"
+    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If some ready pods have one cluster name and others another"
 
 
 def report(lives_by_excuse, excuses=Excuse):
