@@ -11,7 +11,8 @@ gossipcar: # deploy/helm/values.yaml lists all values
   serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
   readyService: true # if new pods can't reach the old ones, a rollout stalls instead of losing the map
   secretName: gossipcar-peers # create this Secret once, and keep it
-  mapSize: 4Mi # for flags, presence and rate limits; 64Mi holds about 150,000 sessions of 300 bytes
+  # For sessions, 64Mi holds about 150,000 of 300 bytes, or 25,000 of Spring's, which take 2 kB each.
+  mapSize: 4Mi # for flags, presence and rate limits
   seedFile: flags.json
   managedPrefixes: ["config/", "flags/"] # these keys follow the file, so a change deletes those that it lacks
   env:

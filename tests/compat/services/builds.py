@@ -21,6 +21,9 @@ BUILD_SECONDS = 900
 QUICK_START = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"
 """Options with which a JVM starts in half the CPU time."""
 
+_GO_TAGS = "-tags=nomsgpack"
+"""Leaves out gin's MessagePack codec, which is slow to compile."""
+
 _PLACE = re.compile(r"^[ \t]*// Manual: (\S+) (.+)\n", re.MULTILINE)
 
 
@@ -52,8 +55,8 @@ def _run(command: list[str], folder: Path, **variables: str) -> None:
 def build_go(folder: Path, name: str) -> list[str]:
     """Builds and vets a program of the Go module, and returns the command that runs it."""
     module = _copy("go", folder)
-    _run([program("go"), "build", "-o", str(folder / name), f"./{name}"], module, CGO_ENABLED="0")
-    _run([program("go"), "vet", f"./{name}"], module, CGO_ENABLED="0")
+    _run([program("go"), "build", _GO_TAGS, "-o", str(folder / name), f"./{name}"], module, CGO_ENABLED="0")
+    _run([program("go"), "vet", _GO_TAGS, f"./{name}"], module, CGO_ENABLED="0")
     return [str(folder / name)]
 
 

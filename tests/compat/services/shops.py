@@ -10,13 +10,15 @@ A *shop* has these routes, all for GET:
 | `/logout` | ends the session | `anonymous` |
 | `/page/NAME` | reads a page through the cache | a random ID, and 10 kB of spaces |
 | `/evict/NAME`, `/evict` | removes one page from the cache, or all | nothing |
+
+The Spring shop also has Spring Security's log-in, and routes under `/admin`, for `test_spring_advice.py`.
 """
 
 import itertools
 import subprocess
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
 import requests
@@ -30,9 +32,14 @@ Command = Callable[[int, int], list[str]]
 """Returns the command that runs a service, given the Redis port and the port to listen on."""
 
 
-def spring(java: list[str], main_class: str, *options: str) -> Command:
-    """Returns the command for a Spring Boot service with the manual's properties."""
-    properties = documented_block("use/frameworks#spring", "spring.data.redis.url").splitlines()
+def spring(
+    java: list[str], main_class: str, *options: str, sections: Sequence[str] = ("set-it-up",), is_boot_3: bool = False
+) -> Command:
+    """Returns the command for a Spring Boot service with the properties in these sections of the manual's page."""
+    text = "".join(documented_block(f"use/spring#{section}", "spring.session.data.redis.") for section in sections)
+    if is_boot_3:
+        text = text.replace("spring.session.data.redis.", "spring.session.redis.")
+    properties = text.splitlines()
 
     def command(redis_port: int, port: int) -> list[str]:
         documented = [f"--{line}".replace("localhost:6379", f"127.0.0.1:{redis_port}") for line in properties]

@@ -53,7 +53,8 @@ def command(kind: str, tmp_path_factory: pytest.TempPathFactory) -> Command:
         (binary,) = build_go(folder, "shop")
         return lambda redis_port, port: [binary, f"127.0.0.1:{redis_port}", f"127.0.0.1:{port}"]
     profiles, options = SPRING[kind]
-    return spring(build_java(folder, "shop", f"--activate-profiles={profiles}"), "shop.Shop", *ACTUATOR, *options)
+    java = build_java(folder, "shop", f"--activate-profiles={profiles}")
+    return spring(java, "shop.Shop", *ACTUATOR, *options, is_boot_3=kind == "boot-3")
 
 
 @pytest.fixture(scope="module")
