@@ -13,6 +13,7 @@ from tests.compat.services.builds import build_java
 from tests.compat.services.shops import Browser, Command, Services, get, spring
 from tests.support.commands import doctor
 from tests.support.nodes import RunningNode, wait_until
+from tests.support.resp import connected
 
 pytestmark = [pytest.mark.cpu, pytest.mark.release]
 
@@ -57,6 +58,8 @@ def test_lock_registry_lets_no_update_get_lost(urls: list[str], kind: str) -> No
 
 
 def test_message_reaches_the_listener_of_each_pod(urls: list[str], backend: Backend) -> None:
+    with connected(backend.redis_ports[0]) as redis:  # a service opens its port before it subscribes
+        wait_until(lambda: redis.ask("PUBSUB", "NUMSUB", "news") == [b"news", 3], 60, "three listeners")
     for number, url in enumerate(urls):
         get(f"{url}/publish/{number}")
     wait_until(lambda: [sorted(get(f"{url}/news").split(",")) for url in urls] == [["0", "1", "2"]] * 3)
