@@ -99,9 +99,10 @@ class Chart(Install):
         self._tls_values.write_text(TLS_VALUES)
         self._options = options
 
-    def apply(self, tls: bool = False, tls_mode: str = "", cpu_limit: str = "") -> None:
-        """Starts a rollout."""
+    def apply(self, tls: bool = False, tls_mode: str = "", waits: str = "", cpu_limit: str = "") -> None:
+        """Starts a rollout, with the arguments of `Block.apply`."""
         options = [*self._options, "--reset-values"]
+        options += [f"--set=gossipcar.env.WAIT_FOR_SUCCESSOR={waits}"] if waits else []
         options += [f"--set=gossipcar.env.PEER_TLS_MODE={tls_mode}"] if tls_mode else []
         options += [f"--values={self._tls_values}"] if tls else []
         options += [f"--set=gossipcar.resources.limits.cpu={cpu_limit}"] if cpu_limit else []
