@@ -285,6 +285,12 @@ def test_user_is_logged_out_everywhere_and_the_job_cleans_the_index(start_shops:
         assert {*get(f"{first}/admin/events").split(",")} == {"SessionCreatedEvent"}
         assert Backend(ports, [], nodes).refused_commands() == {"redis subscribe"}
 
+        cay = logged_in(first, "cay")
+        old_cookie = cay.copy()
+        with slow_request(cay, first, "wait-and-set/tea"):
+            assert cay.log_in(second, "cay") == "to /"  # renames the session
+        assert old_cookie.accounts(pods) == ["to /login", "to /login"]
+
 
 def test_job_lets_a_repository_with_a_full_set_save_again(pods: list[str], ports: list[int]) -> None:
     first, second = pods
