@@ -57,7 +57,7 @@ function problemRow(label, stats, subject) {
   const total = problems.reduce((sum, problem) => sum + problem.count, 0);
   const kinds = problems.slice(0, 3).map(({ kind }) => kind).join(', ') + (problems.length > 3 ? ', …' : '');
   const ago = problems[0].secsAgo ? `${formatDuration(problems[0].secsAgo)} ago` : 'just now';
-  return [label, `${count(total)} (${kinds}; last ${ago})`, problems.some((problem) => problem.current)];
+  return [label, `${count(total)} so far (${kinds}; last ${ago})`, problems.some((problem) => problem.current)];
 }
 
 /** The subject and the remedy of each limit, by its label. The node fills them in from `near_limit.py`. */

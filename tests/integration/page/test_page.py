@@ -99,10 +99,10 @@ def test_current_problems_are_marked_and_past_ones_dated(browser: Browser, node:
     browser.open(node.url)
     browser.wait_for_text("#verdict", "Ready · no peers")
     assert browser.texts(".problem dd") == [
-        "4 (redis; last just now)",
-        "8 (redis lpush, redis zpopmin, redis xadd, …; last 15 min ago)",
+        "4 so far (redis; last just now)",
+        "8 so far (redis lpush, redis zpopmin, redis xadd, …; last 15 min ago)",
     ]
-    assert facts(browser)["Atomic, failed"] == "3 (busy, no_majority; last 1 min 15 s ago)"
+    assert facts(browser)["Atomic, failed"] == "3 so far (busy, no_majority; last 1 min 15 s ago)"
     assert (facts(browser)["Hit rate"], facts(browser)["Lag, p99"]) == ("75 %", "> 5 min")
     assert (facts(browser)["Problems with peers"], facts(browser)["Strangers refused"]) == ("0", "6")
 

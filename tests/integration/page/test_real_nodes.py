@@ -215,6 +215,6 @@ def test_full_map_has_the_doctors_warning_and_counts_refused_writes(browser: Bro
         warning = "values that can't be evicted take 94% of the map: list your cache in CACHE_PREFIXES"
         browser.wait_for_text("#warnings", f"Warning: {warning}")
         assert browser.texts(".facts .problem dt") == ["Writes refused, map full"]
-        assert browser.text(".facts .problem dd").startswith("1 (http; last ")
+        assert browser.text(".facts .problem dd").startswith("1 so far (http; last ")
         assert f"warning  store: {warning}" in run(["doctor", "--url", node.url], {})[1].decode()
         wait_until(lambda: f'msg="the map is nearly full" problem="{warning}' in node.log)

@@ -30,8 +30,8 @@ def test_age_outlasts_the_first_node_but_not_the_last():
             ]
             # The second node can't know whether the first began empty, or with a partial copy.
             assert " ".join(line.split()) == (
-                f"ok map: exists since {since}, when a node started without a complete copy of an earlier map: "
-                "keys from before then may be missing"
+                f"ok map: exists since {since}; if you wrote keys before then, a node has started without them, and "
+                "they may be lost"
             )
     with ready_node(ports[0], ports[:1]) as third:
         assert (third.stats()["mapSince"] > since, STARTED in third.log) == (True, True)
