@@ -42,7 +42,7 @@ FILL_WITH_CACHE = """
 import socket, urllib.request
 connection, number = socket.create_connection(("localhost", 6379), 60), 0
 replies = connection.makefile("rb")
-while b"nEvictions=0" in urllib.request.urlopen("http://localhost/stats").read():
+while b"nEvictions=0" in urllib.request.urlopen("http://localhost/stats").read().splitlines():
     prefix, size = (b"session:", 300) if number < 20_000 else (b"cache/", 80)
     keys = [b"%b%020x" % (prefix, each) for each in range(number, number + 2000)]
     connection.sendall(b"".join(b"SETEX %b 86400 %b\\r\\n" % (key, (key * 11)[:size]) for key in keys))
