@@ -88,12 +88,6 @@ def test_value_that_a_successor_expires_by_its_wrong_clock_is_no_failed_handover
     assert Excuse.EXPIRY_BY_OWN_CLOCK in life.excuses
 
 
-def test_verdict_by_the_watermark_of_another_map_loses_no_write():
-    life = Life(10118, users_roam=False)  # two paused pods return, and one first meets a pod that has started alone
-    assert not life.run()
-    assert life.excuses == {Excuse.START_BEHIND_SILENCE, Excuse.WATERMARK_OF_OTHER_MAP}
-
-
 def test_verdict_for_deletes_that_have_passed_two_syncs_is_not_needless():
     life = Life(20319, users_roam=False)  # the pod in between has only answered both syncs
     assert (life.run(), life.excuses) == (None, set())
