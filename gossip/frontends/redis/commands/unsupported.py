@@ -72,7 +72,9 @@ DEBUGGING_ALTERNATIVES = {
     ),
     b"CLIENT LIST": "use INFO clients to count the connections, or set ACCESS_LOG=on to log each command's client",
 }
-"""What to use in place of Redis' debugging commands, by the command's name in upper case."""
+"""For each debugging command that Redis has and Gossipcar lacks: the advice that ends its error message.
+
+A key is the command's name in upper case, followed by its subcommand if only that subcommand is missing."""
 
 
 def with_alternative(error: str, name: bytes) -> str:
