@@ -79,6 +79,11 @@ class Browser:
         found: list[str] = self.run("return [...document.querySelectorAll(arguments[0])].map(e => e.textContent)", css)
         return found
 
+    def descriptions(self, css: str) -> dict[str, str]:
+        """Return the terms and their descriptions inside the matches, all read at one moment."""
+        texts = self.texts(f"{css} :is(dt, dd)")
+        return dict(zip(texts[::2], texts[1::2], strict=True))
+
     def run(self, script: str, *arguments: object) -> Any:
         return self.driver.execute_script(script, *arguments)
 

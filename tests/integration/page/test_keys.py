@@ -30,7 +30,7 @@ def open_row(browser: Browser, node: FakeNode) -> None:
 
 
 def details(browser: Browser) -> dict[str, str]:
-    return dict(zip(browser.texts("#key-rows dt"), browser.texts("#key-rows dd"), strict=True))
+    return browser.descriptions("#key-rows")
 
 
 @pytest.fixture

@@ -45,7 +45,7 @@ def fill(node: FakeNode, peers: int) -> None:
 
 
 def facts(browser: Browser) -> dict[str, str]:
-    return dict(zip(browser.texts(".facts dt"), browser.texts(".facts dd"), strict=True))
+    return browser.descriptions(".facts")
 
 
 def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: FakeNode) -> None:
