@@ -5,6 +5,7 @@ In these clusters, the clocks stand still, and a write reaches the peers only if
 
 import pytest
 
+from gossip.atomic import turns
 from gossip.atomic.messages import Step, VoteRequest, decode_vote, encode_request
 from gossip.atomic.participant import checksums
 from gossip.clock import MICROS
@@ -14,6 +15,7 @@ from gossip.sync.push.wait_setting import ALL
 from gossip.sync.wire import codec
 from tests.support.fakes import NOON, exchange_between
 from tests.support.scripts import needs_lupa
+from tests.support.timeouts import ENDLESS
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.pods import SETTINGS, Pod
 
@@ -309,7 +311,8 @@ def test_sync_lets_the_renewal_of_a_long_value_go_first():
 
 
 @pytest.mark.parametrize(("first", "at_peers"), [(HASH, 600), (LONG_HASH, 900)], ids=["short", "long"])
-def test_renewal_of_a_long_value_reserves_a_key_on_which_pods_take_turns(first, at_peers):
+def test_renewal_of_a_long_value_reserves_a_key_on_which_pods_take_turns(first, at_peers, monkeypatch):
+    monkeypatch.setattr(turns, "CONTENTION_SECONDS", ENDLESS)
     cluster = run(first, "PING")
     cluster.first.atomic.scheduler.node.turns.note_waiting([b"cache/k"], node_id=3)
     with Pod(cluster.first) as pod:

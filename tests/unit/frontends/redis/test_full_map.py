@@ -4,6 +4,7 @@ import pytest
 
 from gossip.store.table import StoreLimits
 from tests.support.fakes import make_store
+from tests.support.scripts import needs_lupa
 from tests.unit.frontends.redis.serving import serving
 
 SCRIPT = "return redis.call('HSET', KEYS[1], 'time', ARGV[1])"
@@ -24,7 +25,9 @@ def writes(value: bytes) -> dict[str, tuple[list[tuple], tuple]]:
     }
 
 
-@pytest.mark.parametrize("write", writes(b""))
+@pytest.mark.parametrize(
+    "write", [pytest.param(name, marks=needs_lupa if name == "script" else ()) for name in writes(b"")]
+)
 @pytest.mark.parametrize("total_bytes", [1000, 2000], ids=["full", "overfilled by a peer"])
 @pytest.mark.parametrize(
     ("value", "fits"), [(b"0001", True), (b"000\xf5", True), (b"\xf6\xf7\xf6\xf7", True), (b"0000\xf5", False)]
