@@ -49,8 +49,7 @@ RARE_LIVES = {
     1161: "needless verdict",  # as 901, after a pause of 1,000 s
     1281: "resurrection",  # a clock that was set back has made the map look like another one to two paused pods
     1491: "resurrection",  # two pods turn stale together, and get the value back from a new pod that has copied it
-    1712: "undone delete",  # a map of 64 KB has no room left for the blind tombstone when the pod notices the fault
-    1716: "empty start",  # a pod has already given up its copy when its stale peer turns ready; the maps then merge
+    1798: "resurrection",  # the writer is paused just after its write, and before a sync counts again
 }
 """The lives that meet a race, or a limit in Mechanisms, in a way that the checks can't follow. Those with a
 resurrection have TOMBSTONE_TTL=10."""
