@@ -16,5 +16,5 @@ check: .venv/check-tools
 
 # A failed attempt must leave no interpreter, or the next one would go on without pip.
 .venv/bin/python:
-	@$(PYTHON) -c 'import sys; sys.version_info >= (3, 10) or sys.exit("$(PYTHON) is older than 3.10; name a newer one: make check PYTHON=python3.13")'
+	@$(PYTHON) -c 'import sys; sys.version_info >= (3, 10) or sys.exit("$(PYTHON) is older than 3.10; name a newer one: make check PYTHON=python3.14")'
 	$(PYTHON) -m venv .venv || { rm -f .venv/bin/python; exit 1; }

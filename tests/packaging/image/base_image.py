@@ -21,6 +21,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import IO
 
+from tests.support.nodes import ROOT
+
+(TAG,) = re.findall(r"^ARG PYTHON=(\S+)$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
+"""The name of the image that the Dockerfile builds on."""
+
 TOOLS = ("sh", "grep", "chmod", "rm", "sed", "sleep")
 """Programs that the Dockerfile and the tests use, besides Python and pip."""
 

@@ -1,29 +1,19 @@
 """One Docker engine for all tests, with the image built as `docs/start/tutorial.md` says."""
 
 import os
-import re
 from collections.abc import Iterator
 
 import pytest
 
 from tests.packaging.docs.markdown import TUTORIAL, examples
 from tests.packaging.image.engine import Engine, engine_or_skip
-from tests.support.nodes import ROOT
 
 
 @pytest.fixture(scope="session")
-def base() -> str:
-    """The name of the image that the Dockerfile builds on."""
-    found = re.search(r"^ARG PYTHON=(\S+)$", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
-    assert found
-    return found[1]
-
-
-@pytest.fixture(scope="session")
-def engine(tmp_path_factory: pytest.TempPathFactory, base: str) -> Iterator[Engine]:
+def engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]:
     engine_or_skip()
     with Engine(tmp_path_factory.mktemp("docker")) as engine:
-        engine.import_base(base)
+        engine.import_base()
         yield engine
 
 

@@ -107,9 +107,9 @@ class Engine:
         assert result.returncode == 0, f"{command}: {result.stdout}{result.stderr}"
         return result.stdout
 
-    def import_base(self, tag: str) -> None:
+    def import_base(self) -> None:
         """Import the replacement of the base image under the name that the Dockerfile uses."""
-        command = ["docker", "import", "-c", f"ENV LD_LIBRARY_PATH={base_image.LIBRARIES}", "-", tag]
+        command = ["docker", "import", "-c", f"ENV LD_LIBRARY_PATH={base_image.LIBRARIES}", "-", base_image.TAG]
         importing = subprocess.Popen(command, env=self._environ, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         with importing:
             assert importing.stdin

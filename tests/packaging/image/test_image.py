@@ -13,6 +13,7 @@ import pytest
 
 import gossip
 from tests.packaging.docs.markdown import TUTORIAL, examples
+from tests.packaging.image import base_image
 from tests.packaging.image.engine import Engine
 from tests.packaging.manifests.manifest import load
 from tests.support.nodes import ROOT, wait_until
@@ -121,7 +122,7 @@ def run_python(engine: Engine, image: str, program: str, options: str = "--read-
     return engine.run(f"docker run --rm --network none {options} --entrypoint python {image} -c {shlex.quote(program)}")
 
 
-def test_image_has_only_the_node_and_its_dependencies(engine: Engine, base: str, image: str) -> None:
+def test_image_has_only_the_node_and_its_dependencies(engine: Engine, image: str) -> None:
     names = run_python(engine, image, "import os; print(*os.listdir())").split()
     assert {name.split("-")[0] for name in names} == {
         "gossipcar.py", "__pycache__", "gossip", "dns", "dnspython", "lupa",
@@ -133,7 +134,8 @@ import importlib.util, shutil
 print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {programs} if shutil.which(p)])
 """
     assert run_python(engine, image, program) == "[] []\n"
-    assert run_python(engine, base, program) == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
+    in_base = run_python(engine, base_image.TAG, program)
+    assert in_base == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
 
 
 def test_image_has_the_sources_unchanged(engine: Engine, image: str) -> None:

@@ -50,7 +50,7 @@ def test_each_package_for_development_and_builds_is_pinned_to_a_version_that_it_
 
 
 def test_ci_tests_with_the_python_of_the_image() -> None:
-    (version,) = re.findall(r"^export PYTHON=(\S+)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    version = (ROOT / ".python-version").read_text().strip()
     assert f"ARG PYTHON=python:{version}-slim" in (ROOT / "Dockerfile").read_text()
 
 

@@ -15,6 +15,7 @@ import tempfile
 from pathlib import Path
 
 from gossip import __version__
+from tests.packaging.image import base_image
 from tests.packaging.image.engine import Engine
 from tests.packaging.manifests.documented import GREETER, HELM_SETUP
 from tests.support.releases import RELEASES, write_release
@@ -30,7 +31,7 @@ PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'
 
-GOLANG = "FROM python:3.13-slim\nCOPY go /go\nENV GOROOT=/go GOCACHE=/tmp/go PATH=/go/bin:/bin\n"
+GOLANG = f"FROM {base_image.TAG}\nCOPY go /go\nENV GOROOT=/go GOCACHE=/tmp/go PATH=/go/bin:/bin\n"
 
 
 def build_greeter(engine: Engine, folder: Path) -> list[str]:
@@ -38,7 +39,7 @@ def build_greeter(engine: Engine, folder: Path) -> list[str]:
     go_root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
     shutil.copytree(go_root, folder / "go", ignore=shutil.ignore_patterns("test", "testdata", "*.a"))
     (folder / "Dockerfile").write_text(GOLANG)
-    engine.run(f"docker build -t golang:1 {folder} && docker tag python:3.13-slim busybox:1")
+    engine.run(f"docker build -t golang:1 {folder} && docker tag {base_image.TAG} busybox:1")
     builds = HELM_SETUP[1].replace(" --push", ""), GREETER[0].partition(" && ")[0]
     engine.run(" && ".join(builds))
     return [build.split()[3] for build in builds]
@@ -48,7 +49,7 @@ def main(archive: Path, releases: dict[str, str]) -> None:
     built = os.environ.get("IMAGE_ARCHIVE", "")
     with Engine(Path(tempfile.mkdtemp())) as engine, tempfile.TemporaryDirectory() as folder:
         if releases or not os.path.exists(built):
-            engine.import_base("python:3.13-slim")
+            engine.import_base()
         engine.run(f"docker load -i {built}" if os.path.exists(built) else "docker build -t gossipcar:latest .")
         engine.run(f"docker build -t pause:latest - <<'END'\n{PAUSE}END")
         engine.run(f"docker tag gossipcar:latest {PUBLISHED}")
@@ -56,7 +57,7 @@ def main(archive: Path, releases: dict[str, str]) -> None:
             source = Path(folder, version)
             source.mkdir()
             write_release(version, source)
-            engine.run(f"docker build -t {tag} {source}")
+            engine.run(f"docker build --build-arg PYTHON={base_image.TAG} -t {tag} {source}")
         tags = ["gossipcar:latest", PUBLISHED, "pause:latest", *releases.values()]
         if releases:
             tags += build_greeter(engine, Path(folder, "golang"))

@@ -1,6 +1,6 @@
 module gossipcar/tests
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/alexedwards/scs/goredisstore v0.0.0-20250212122300-421ef1d8611c
