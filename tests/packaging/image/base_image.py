@@ -100,7 +100,9 @@ def _libraries(programs: Iterable[Path]) -> set[Path]:
     printed = subprocess.run(["ldd", *map(str, programs)], stdout=subprocess.PIPE, text=True, check=True).stdout
     found = {Path(path) for path in re.findall(r"(?:=>|^)\s+(/\S+) \(0x", printed, re.MULTILINE)}
     libgcc = {path.with_name("libgcc_s.so.1") for path in found if path.name == "libc.so.6"}
-    return found | {path for path in libgcc if path.exists()}
+    # A machine can have a library twice, such as libgcc beside a newer compiler. The one that `ldd` names wins.
+    by_name = {path.name: path for path in (*sorted(libgcc), *sorted(found)) if path.exists()}
+    return set(by_name.values())
 
 
 def _wheel(package: str) -> tuple[str, bytes]:
