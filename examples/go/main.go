@@ -9,13 +9,14 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"os/signal"
 	"regexp"
-	"sort"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -241,12 +242,7 @@ func (m *mirror) get(key, fallback string) string {
 func (m *mirror) keys() []string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	keys := make([]string, 0, len(m.values))
-	for key := range m.values {
-		keys = append(keys, key)
-	}
-	sort.Strings(keys)
-	return keys
+	return slices.Sorted(maps.Keys(m.values))
 }
 
 // keepWatching resumes the watch whenever its connection breaks, until ctx ends.

@@ -26,7 +26,6 @@ import java.util.Set;
 import java.util.SortedMap;
 import java.util.concurrent.ConcurrentSkipListMap;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
@@ -36,7 +35,7 @@ import java.util.regex.Pattern;
 public final class Greeter {
     private static final System.Logger LOG = System.getLogger(Greeter.class.getName());
     private static final Duration SIDECAR_TIMEOUT = Duration.ofSeconds(1); // for a greeting's calls together
-    private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(10); // for the requests running at SIGTERM
+    private static final int SHUTDOWN_SECONDS = 10; // for the requests running at SIGTERM
     private static final Pattern VALID_NAME = Pattern.compile("[^\\x00-\\x1f]{1,100}");
 
     private final Sidecar sidecar;
@@ -60,9 +59,8 @@ public final class Greeter {
         var server = HttpServer.create(new InetSocketAddress(env.getOrDefault("HOST", "127.0.0.1"), port), 0);
         route(server, "/hello", greeter::hello);
         route(server, "/online", greeter::whoIsOnline);
-        var handlers = Executors.newFixedThreadPool(200);
-        server.setExecutor(handlers);
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> greeter.shutDown(server, handlers), "shutdown"));
+        server.setExecutor(Executors.newVirtualThreadPerTaskExecutor());
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> greeter.shutDown(server), "shutdown"));
         server.start();
         LOG.log(INFO, "listening at {0}", server.getAddress());
     }
@@ -79,20 +77,10 @@ public final class Greeter {
     }
 
     /** Rejects new requests, finishes the running ones, and stops the server and the watches. */
-    private void shutDown(HttpServer server, ExecutorService handlers) {
-        // Not with server.stop(seconds): in Java 17, an idle server waits for all of those seconds.
-        handlers.shutdown();
-        try {
-            if (!handlers.awaitTermination(SHUTDOWN_TIMEOUT.toSeconds(), TimeUnit.SECONDS)) {
-                handlers.shutdownNow();
-            }
-        } catch (InterruptedException interrupt) {
-            Thread.currentThread().interrupt();
-        } finally {
-            server.stop(0);
-            config.close();
-            online.close();
-        }
+    private void shutDown(HttpServer server) {
+        server.stop(SHUTDOWN_SECONDS);
+        config.close();
+        online.close();
     }
 
     private void hello(HttpExchange exchange) throws IOException {

@@ -360,5 +360,5 @@ def test_go_and_java_pass_their_linters(tmp_path):
     assert run(program("gofmt"), "-l", str(ROOT / "examples/go")) == b""
     without_c_compiler = "env", "CGO_ENABLED=0"
     run(*without_c_compiler, program("go"), "vet", str(ROOT / "examples/go/main.go"), seconds=600)
-    options = "-Xlint:all", "-Werror", "--release", "17", "-cp", gson(), "-d", str(tmp_path)
+    options = "-Xlint:all", "-Werror", "--release", "25", "-cp", gson(), "-d", str(tmp_path)
     run(program("javac"), *options, str(ROOT / "examples/java/Greeter.java"), seconds=600)

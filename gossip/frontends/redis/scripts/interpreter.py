@@ -147,13 +147,13 @@ class Interpreter:
         """
         encoded = _encode(keys_and_args, is_resp3=False, max_bytes=self._max_bytes - len(script.source))
         options = is_resp3, seed, not may_block()
-        reply: bytes
         self._host.begin_script(run_command, budget)
         try:
-            reply, peak_bytes = self._enter("run", script.sha, script.source, encoded, *options)
+            result: tuple[bytes, int] = self._enter("run", script.sha, script.source, encoded, *options)
         finally:
             self._host.end_script()
         budget.check_time(is_finished=True)  # the hook can't stop a script inside a C function
+        reply, peak_bytes = result
         near_limit.note(Limit.SCRIPT_MEMORY, peak_bytes, MAX_SCRIPT_MEMORY_BYTES)
         budget.spend_bytes(len(reply))
         if budget.spent_bytes > self._max_bytes:

@@ -11,7 +11,7 @@
       <dependency>
         <groupId>org.springframework</groupId>
         <artifactId>spring-framework-bom</artifactId>
-        <version>7.1.0</version>
+        <version>7.1.1</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -21,12 +21,12 @@
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson</artifactId>
-      <version>4.8.0</version>
+      <version>4.9.0</version>
     </dependency>
     <dependency>
       <groupId>org.redisson</groupId>
       <artifactId>redisson-spring-cache</artifactId>
-      <version>4.6.1</version>
+      <version>4.8.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework</groupId>
