@@ -4,7 +4,6 @@ A line such as `// Manual: use/frameworks#go redis.NewClient` stands for the cod
 that text. The block's address is replaced by the program's variable `address`.
 """
 
-import fcntl
 import os
 import re
 import shutil
@@ -62,9 +61,7 @@ def build_go(folder: Path, name: str) -> list[str]:
 
 def _maven(folder: Path, module: str, *arguments: str) -> Path:
     project = _copy("java", folder)
-    with (HERE / "java/pom.xml").open() as turn:
-        fcntl.flock(turn, fcntl.LOCK_EX)  # Maven 3.8 can't share its local repository between processes
-        _run([program("mvn"), "--batch-mode", "--quiet", f"--projects={module}", *arguments], project)
+    _run([program("mvn"), "--batch-mode", "--quiet", f"--projects={module}", *arguments], project)
     return project / module / "target"
 
 
