@@ -45,7 +45,7 @@ spec:
           ports: [{name: peers, containerPort: 46747}]
           startupProbe: {httpGet: {path: /readyz, port: 46747}, periodSeconds: 1, failureThreshold: 540}
           livenessProbe: {httpGet: {path: /healthz, port: 46747}, timeoutSeconds: 5}
-          resources: {requests: {cpu: 50m, memory: 50Mi}, limits: {memory: 152Mi}}
+          resources: {requests: {cpu: 50m, memory: 56Mi}, limits: {memory: 152Mi}}
           securityContext:
             runAsUser: 65532 # remove this line on OpenShift
             runAsNonRoot: true

@@ -30,7 +30,7 @@ a full map, because a machine that is short of memory evicts the pods above thei
 {{- $mapMi := divf ($mapBytes | default 67108864) 1048576 -}}
 {{- /* A small map's factors leave too little for the empty node, and for the doctor and connections beside it. */ -}}
 {{- $isSmall := lt $mapMi 64.0 -}}
-{{- $request := printf "%dMi" (mulf 3 $mapMi | ceil | add (ternary 38 0 $isSmall)) -}}
+{{- $request := printf "%dMi" (mulf 3 $mapMi | ceil | add (ternary 44 0 $isSmall)) -}}
 {{- $limit := printf "%dMi" (mulf 6 $mapMi | ceil | add (ternary 128 64 $isSmall)) -}}
 
 {{- $resources := (pick .Values.gossipcar "resources" | deepCopy).resources -}}

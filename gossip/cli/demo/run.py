@@ -29,7 +29,7 @@ HINT = "Type kill 3, start 3, help or quit, and press Enter."
 _HEADINGS = ("node", "HTTP and status page", "Redis port", "state", "keys", "last write", GREETING)
 _ALIGNED_RIGHT = ("node", "keys")
 _MAX_DEMO_NODES = 50
-"""Maximum for `demo --nodes`: each node takes about 35 MiB, and the table of nodes should fit on a screen."""
+"""Maximum for `demo --nodes`: each node takes about 40 MiB, and the table of nodes should fit on a screen."""
 _MAX_MESSAGES = 6
 """Number of recent status messages that the terminal display shows below the table of nodes. With 5 nodes, the whole
 display fits into 80 columns and 24 lines."""

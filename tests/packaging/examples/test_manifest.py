@@ -15,6 +15,6 @@ def test_manifest_has_the_installs_block_with_a_small_map():
     (sidecar,) = expected[0]["spec"]["template"]["spec"]["initContainers"]
     sidecar["env"][1] = {"name": "MAX_STORE_BYTES", "value": "4Mi"}  # instead of the Redis port
     sidecar |= {"image": "gossipcar:latest", "imagePullPolicy": "IfNotPresent"}
-    sidecar["resources"] = {"requests": {"cpu": "50m", "memory": "50Mi"}, "limits": {"memory": "152Mi"}}
+    sidecar["resources"] = {"requests": {"cpu": "50m", "memory": "56Mi"}, "limits": {"memory": "152Mi"}}
     assert [deployment, *objects] == expected
     assert BLOCK_SETUP[1] in GREETER

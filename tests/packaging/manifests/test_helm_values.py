@@ -56,8 +56,8 @@ def test_map_size_sets_the_limit_of_the_map_and_the_memory(tmp_path):
         "mapSize: 1.5Gi": ("1610612736", "4608Mi", "9280Mi"),
         "mapSize: 100MB": ("100000000", "287Mi", "637Mi"),
         "mapSize: 1G, env: null": ("1000000000", "2862Mi", "5787Mi"),
-        "mapSize: 16Mi": ("16777216", "86Mi", "224Mi"),
-        "mapSize: 4Mi": ("4194304", "50Mi", "152Mi"),
+        "mapSize: 16Mi": ("16777216", "92Mi", "224Mi"),
+        "mapSize: 4Mi": ("4194304", "56Mi", "152Mi"),
         "mapSize: null": ("67108864", "192Mi", "448Mi"),
     }
     rendered = render_each(tmp_path, expected)

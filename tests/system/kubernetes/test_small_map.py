@@ -50,7 +50,7 @@ def memory_of(pod):
     return (usage - int(counters["total_inactive_file"])) / 2**20, peak / 2**20
 
 
-@pytest.mark.parametrize(("entry_bytes", "request_mib"), [(100, 50), (20, 54)])
+@pytest.mark.parametrize(("entry_bytes", "request_mib"), [(100, 56), (20, 60)])
 def test_memory_holds_through_a_partition_and_a_rollout(cluster_script, tmp_path, entry_bytes, request_mib):
     def measure(when):
         working_set, peak = map(max, zip(*map(memory_of, install.running_pods()), strict=True))
@@ -71,7 +71,7 @@ def test_memory_holds_through_a_partition_and_a_rollout(cluster_script, tmp_path
         first, *others = install.running_pods()
         second = next(pod for pod in others if pod["spec"]["nodeName"] != first["spec"]["nodeName"])
         resources = first["spec"]["initContainers"][0]["resources"]
-        assert (resources["requests"]["memory"], resources["limits"]["memory"]) == ("50Mi", "152Mi")
+        assert (resources["requests"]["memory"], resources["limits"]["memory"]) == ("56Mi", "152Mi")
         measure("empty")
 
         with partition(cluster_script, first["spec"]["nodeName"]):
