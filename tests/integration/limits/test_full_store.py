@@ -9,17 +9,18 @@ import requests
 
 from tests.support.freezing import freeze
 from tests.support.hostile import messages
-from tests.support.hostile.attack import memory_mib, status_of
+from tests.support.hostile.attack import status_of
 from tests.support.hostile.ports import post
 from tests.support.margins import assert_below
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
+from tests.support.probes import MIB, peak_memory
 
 pytestmark = pytest.mark.cpu
 
 SMALL = ("--max-store-bytes=100000", "--max-value-bytes=20000", "--gossip-interval=0.1")
-MESSAGE_MIB = 32
-"""Memory for merging one message."""
+MESSAGE_MIB = 21
+"""Memory for merging one message of 40,000 tombstones."""
 
 
 def write(node: RunningNode, method: str, key: str, value: bytes = b"") -> int:
@@ -64,15 +65,17 @@ def test_refused_entries_are_accepted_once_there_is_space() -> None:
 def test_flood_of_tombstones_takes_bounded_memory(is_full_run: bool) -> None:
     """The limit is one entry for each 64 bytes, and 1.5 times that with tombstones. Each takes 308 bytes of memory."""
     limit, flood = (100_000, 520_000) if is_full_run else (25_000, 160_000)
-    expected = 25 + round(1.5 * limit * 308 / 2**20)
+    entries_mib = round(1.5 * limit * 308 / MIB)
     started = time.monotonic()
     with RunningNode(f"--max-store-bytes={64 * limit}") as node:
         node.put("kept", b"1")
+        idle_bytes = peak_memory(node.process.pid)  # depends on Python's version and build
         for first in range(0, flood, 40_000):
             assert status_of(node.peer_port, post(messages.tombstones(first, 40_000))) == 200
         metrics = requests.get(f"{node.peer_url}/metrics", timeout=10).text
         assert int(re.findall(r"^gossipcar_store_entries (\d+)$", metrics, re.MULTILINE)[0]) <= 1.5 * limit
-        assert_below(memory_mib(node, "VmHWM"), expected + MESSAGE_MIB, "MiB of peak memory")
+        growth_mib = (peak_memory(node.process.pid) - idle_bytes) / MIB
+        assert_below(growth_mib, entries_mib + MESSAGE_MIB, "MiB of growth of the peak memory")
         assert node.get("kept") == b"kept=1\n"
         assert write(node, "PUT", "new") == 201
         assert int(node.stats()["nPeerFaults"]) == 0
