@@ -29,8 +29,6 @@ _READ, _WRITE = getattr(select, "POLLIN", 1), getattr(select, "POLLOUT", 4)
 _MAX_SLEEP_SECONDS = 0.5 if sys.platform == "win32" else 3600.0
 """The longest sleep between two looks at `_is_read_side_closed`. Only POSIX wakes a thread for a shutdown."""
 
-_PIPELINE_POLL_SECONDS = 0.2
-
 _SILENT_MILLISECONDS = struct.Struct("52xI")
 """Linux's `struct tcp_info` up to `tcpi_last_data_recv`, the time since the socket last received bytes."""
 _CLOCK_MONOTONIC_COARSE = 6
@@ -41,7 +39,7 @@ class _PollBySelect:
     """Replaces `select.poll` on Windows, for one socket."""
 
     def register(self, number: int, event: int) -> None:
-        self._sockets = ([number], []) if event == _READ else ([], [number])
+        self._sockets = [number] if event & _READ else [], [number] if event & _WRITE else []
 
     def poll(self, milliseconds: float) -> bool:
         return any(select.select(*self._sockets, [], milliseconds / 1000))
@@ -178,15 +176,12 @@ class TimedSocket:
         Such a client reads only when it has sent all requests, so each side would wait for the other. Any unread
         input counts, because the last few bytes of a large packet can keep the receive window closed.
         """
-        while not self.has_input():
-            try:
-                self._await(_WRITE, min(deadline, time.monotonic() + _PIPELINE_POLL_SECONDS))
-                return
-            except TimeoutError:
-                if time.monotonic() >= deadline:
-                    raise
-        limit_unsent_bytes(self.socket, SYSTEM_DEFAULT)
-        self._limits_unsent = False
+        self._await(_READ | _WRITE, deadline)
+        if self.has_input():
+            limit_unsent_bytes(self.socket, SYSTEM_DEFAULT)
+            self._limits_unsent = False
+        else:
+            self._await(_WRITE, deadline)  # a socket whose read side is closed stays readable, without any input
 
     def _check_lifetime(self) -> None:
         if time.monotonic() >= self.ends_at:

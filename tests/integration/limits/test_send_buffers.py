@@ -1,7 +1,10 @@
 """A stalled client holds little of the kernel's memory, and a client that reads late still gets everything."""
 
+import re
 import socket
 import sys
+import time
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -87,6 +90,39 @@ def test_client_that_reads_no_replies_holds_half_a_mib_at_most(node, port):
         client.sendall(READS[port] * 100)
         assert_send_queue_stays_small(client, node)
         read_until(client, VALUE, 100)
+
+
+def context_switches(node):
+    """Returns, for each thread of the node, how often it has left the CPU."""
+    switches = {}
+    for thread in Path(f"/proc/{node.process.pid}/task").iterdir():
+        with suppress(OSError):  # the thread has ended
+            switches[thread.name] = sum(
+                map(int, re.findall(r"ctxt_switches:\s+(\d+)", (thread / "status").read_text()))
+            )
+    return switches
+
+
+def count_sleeping_threads(node):
+    """Returns the number of the node's threads that don't run during the next half second."""
+    before = context_switches(node)
+    time.sleep(0.5)
+    return len(before.items() & context_switches(node).items())
+
+
+@pytest.mark.parametrize("half_closes", [False, True], ids=["open", "half-closed"])
+def test_threads_of_stalled_http_clients_sleep(node, half_closes):
+    """Hundreds of threads that wake up would queue for the GIL, and delay other clients by seconds on a busy CPU."""
+    with ExitStack() as stack:
+        clients = [stack.enter_context(connect(node.client_port)) for _ in range(50)]
+        for client in clients:
+            client.sendall(READS["client_port"] * 20)
+            if half_closes:
+                client.shutdown(socket.SHUT_WR)
+        wait_until(lambda: count_sleeping_threads(node) >= 50, what="a sleeping thread for each client")
+        assert_send_queue_stays_small(clients[0], node)
+        for client in clients:
+            read_until(client, VALUE, 20)
 
 
 WRITES = {
