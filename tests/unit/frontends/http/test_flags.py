@@ -172,7 +172,14 @@ def test_clients_that_ask_at_the_same_time_share_one_answer(api: Api, monkeypatc
     read = flags.entries_with_prefix
     monkeypatch.setattr(flags, "entries_with_prefix", lambda store, prefix: reads.append(prefix) or read(store, prefix))
     arrivals: list[float] = []
-    monkeypatch.setattr(FakeMonotonicClock, "__call__", lambda clock: arrivals.append(clock.now) or clock.now)
+
+    def note_arrival(clock: FakeMonotonicClock) -> float:
+        now = clock.now  # read first, because the test moves the clock as soon as it sees the last arrival
+        if clock is api.clock:
+            arrivals.append(now)
+        return now
+
+    monkeypatch.setattr(FakeMonotonicClock, "__call__", note_arrival)
     api.put("/map?k=flags/a", b"1")
     with ThreadPoolExecutor(8) as clients:
         with flags._evaluation_lock:
