@@ -14,12 +14,13 @@ class Pool:
 
     def take_idle(self) -> Connection | None:
         """Removes and returns the most recently used idle connection that is still open, or None if there is none."""
+        # Prune first: a thread that held two connections at once would make another thread open a further one.
+        if len(self._idle) > 1:
+            self._prune_oldest()
         with suppress(IndexError):
             while True:
                 connection = self._idle.pop()
                 if connection.is_open:
-                    if self._idle:
-                        self._prune_oldest()
                     return connection
                 connection.close()
         return None
