@@ -101,7 +101,7 @@ def test_parallel_reads_with_our_clients_keep_32_connections(pod: RunningNode, i
     asyncio.run(read_all())
     with Client(pod.url, timeout=60) as client, ThreadPoolExecutor(200) as threads:
         assert Counter(threads.map(client.get, ["a"] * 1000)) == {b"1": 1000}
-        assert sockets_to(pod.client_port) < 40, "32, unless threads return theirs at the same moment"
+        assert sockets_to(pod.client_port) <= 32
 
 
 @pytest.mark.usefixtures("pod")  # for its limit on files
