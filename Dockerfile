@@ -1,6 +1,6 @@
 # Image of a Gossipcar node. Build it with: docker build -t gossipcar:latest .
-# The tag follows the releases of Python 3.14. Rebuild the image from time to time to get security fixes.
-ARG PYTHON=python:3.14-slim
+# The tag follows the releases of Python 3.15. Rebuild the image from time to time to get security fixes.
+ARG PYTHON=python:3.15-slim
 
 FROM ${PYTHON} AS build
 WORKDIR /app

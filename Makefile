@@ -1,4 +1,4 @@
-# `make check` checks the working tree. It needs Python 3.10 or newer, and installs the rest into .venv.
+# `make check` checks the working tree. It needs Python 3.14 or newer, and installs the rest into .venv.
 PYTHON ?= python3
 
 .PHONY: check
@@ -16,5 +16,5 @@ check: .venv/check-tools
 
 # A failed attempt must leave no interpreter, or the next one would go on without pip.
 .venv/bin/python:
-	@$(PYTHON) -c 'import sys; sys.version_info >= (3, 10) or sys.exit("$(PYTHON) is older than 3.10; name a newer one: make check PYTHON=python3.14")'
+	@$(PYTHON) -c 'import sys; sys.version_info >= (3, 14) or sys.exit("$(PYTHON) is older than 3.14; name a newer one: make check PYTHON=python3.14")'
 	$(PYTHON) -m venv .venv || { rm -f .venv/bin/python; exit 1; }

@@ -3,8 +3,8 @@
 
 import sys
 
-if sys.version_info < (3, 10):  # noqa: UP036
-    sys.exit("gossipcar: Python 3.10 or newer is needed, this is " + sys.version.split()[0])
+if sys.version_info < (3, 14):  # noqa: UP036
+    sys.exit("gossipcar: Python 3.14 or newer is needed, this is " + sys.version.split()[0])
 
 from gossip.__main__ import main
 

@@ -110,7 +110,7 @@ class PacedWrites:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
 
-    def __enter__(self) -> "PacedWrites":
+    def __enter__(self) -> PacedWrites:
         self._thread.start()
         return self
 

@@ -102,7 +102,7 @@ def command_rows(sizes: Sequence[int]) -> list[CommandRow]:
 
 
 Side = tuple[servers.Cluster, Workload]
-Samples = Generator[list[float], None, None]
+Samples = Generator[list[float]]
 """An endless series of samples, each with the seconds of CPU time per operation of each side."""
 
 

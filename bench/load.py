@@ -62,7 +62,7 @@ class Connection:
         self._reply = b""
         self._sent_at = 0.0
 
-    def __enter__(self) -> "Connection":
+    def __enter__(self) -> Connection:
         return self
 
     def __exit__(self, *_: object) -> None:

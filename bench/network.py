@@ -45,29 +45,29 @@ PAUSE_SECONDS = 0.005
 class Pod(NamedTuple):
     """The clients of one pod's application."""
 
-    sidecar: "Redis"
+    sidecar: Redis
     http: Client
-    redis: "Redis"
+    redis: Redis
 
 
-def read(client: "Redis", key: str) -> None:
+def read(client: Redis, key: str) -> None:
     if len(client.get(key) or b"") != len(VALUE):
         raise BadReply("GET returned a wrong value")
 
 
-def write(client: "Redis", key: str) -> None:
+def write(client: Redis, key: str) -> None:
     """Writes new bytes, because a write of the same ones would only be a renewal."""
     client.set(key, b"%012d%b" % (next(SERIAL_NUMBERS), VALUE[12:]), ex=TTL_SECONDS)
 
 
-def miss_and_fill(client: "Redis", _: str) -> None:
+def miss_and_fill(client: Redis, _: str) -> None:
     key = next(NEW_CACHE_KEYS)
     if client.get(key) is not None:
         raise BadReply("GET returned a value for a new key")
     write(client, key)
 
 
-def increment(client: "Redis", key: str) -> None:
+def increment(client: Redis, key: str) -> None:
     client.incr(f"rate:{key}")
 
 
@@ -83,7 +83,7 @@ def check_limit(client: Client, key: str) -> None:
 class Request(NamedTuple):
     """A kind of web request. Redis gets `commands`; the sidecar gets `over_http` if given, and else `commands`."""
 
-    commands: Callable[["Redis", str], None]
+    commands: Callable[[Redis, str], None]
     over_http: Callable[[Client, str], None] | None = None
 
     def send_to_sidecar(self, pod: Pod, key: str) -> None:

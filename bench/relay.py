@@ -26,7 +26,7 @@ class Relays:
         self._delay_seconds = _PROCESSES.RawValue("d", 0.0)
         self._cleanup = ExitStack()
 
-    def __enter__(self) -> "Relays":
+    def __enter__(self) -> Relays:
         return self
 
     def __exit__(self, *_: object) -> None:

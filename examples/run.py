@@ -64,7 +64,7 @@ def restart_on_enter(sidecar: DemoNode) -> None:
         sidecar.start()
 
 
-def stop(process: "subprocess.Popen[bytes]") -> None:
+def stop(process: subprocess.Popen[bytes]) -> None:
     """Kills the command and its children: `go run`, for example, runs the service as a child."""
     if hasattr(os, "killpg"):
         with suppress(ProcessLookupError):

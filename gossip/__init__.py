@@ -3,4 +3,4 @@
 Start with "From a PUT to another pod's GET" in `docs/internals/architecture.md`. `node.py` then shows the layers.
 """
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"

@@ -13,13 +13,13 @@ Invariants:
 import time
 from collections.abc import Callable
 
-UnixMicros = int
+type UnixMicros = int
 """A point in time, in microseconds since the Unix epoch: a timestamp, an expiry, or a reading of the wall clock."""
 
-MonotonicMicros = int
+type MonotonicMicros = int
 """A reading of the monotonic clock, in microseconds. Its origin is arbitrary, so use it only for intervals."""
 
-MonotonicSeconds = float
+type MonotonicSeconds = float
 """A reading of the monotonic clock, in seconds, as `time.monotonic` returns it."""
 
 MICROS = 1_000_000

@@ -43,7 +43,7 @@ class _Samples:
         await asyncio.sleep(pause)
         try:
             self._seconds[system].append(await asyncio.wait_for(timed(), TIMEOUT_SECONDS))
-        except asyncio.TimeoutError:
+        except TimeoutError:
             raise BadReply(f"a reply or an event of {system.name} has timed out") from None
 
     def cells(self) -> list[str]:

@@ -7,7 +7,7 @@ env: # put numbers in quotes
   # REDIS_URL: redis://localhost:6379 # with REDIS_PORT below
 
 gossipcar: # deploy/helm/values.yaml lists all values
-  image: registry.example.com/gossipcar:0.16.0
+  image: registry.example.com/gossipcar:0.17.0
   serviceName: "{{ .Release.Name }}-{{ .Chart.Name }}-peers" # names the map, so a new name starts an empty one
   readyService: true # if new pods can't reach the old ones, a rollout stalls instead of losing the map
   secretName: gossipcar-peers # create this Secret once, and keep it

@@ -50,7 +50,7 @@ async def hello(request: Request, user: str = "") -> PlainTextResponse:
         limit = await asyncio.wait_for(record_visit(user), SIDECAR_SECONDS)
         if not limit:
             return PlainTextResponse("too many requests\n", 429, {"Retry-After": str(limit.retry_after)})
-    except (GossipcarError, asyncio.TimeoutError) as error:
+    except (TimeoutError, GossipcarError) as error:
         logging.warning("sidecar: %r", error)  # neither the limit nor presence is worth a failed request
     greeting = request.state.config.get("config/greeting", b"Hello").decode(errors="replace")
     return PlainTextResponse(f"{greeting}, {user}!\n")

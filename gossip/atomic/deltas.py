@@ -21,7 +21,7 @@ from gossip.sync.wire.messages import MAX_DELTA_ENTRIES, MESSAGE_BUDGET, DeltaCo
 
 log = logging.getLogger("gossipcar.push")
 
-Entries = list[tuple[bytes, Entry]]
+type Entries = list[tuple[bytes, Entry]]
 
 
 def find_bases(store: Store, keys: Iterable[bytes]) -> dict[bytes, Entry]:

@@ -1,12 +1,9 @@
 """The execution of a command on its draft, which may go on in another thread while its coordinator renews the lease."""
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Execution(Generic[T]):
+class Execution[T]:
     """One call of a command. Calling this object makes that call; any thread may ask for the outcome."""
 
     def __init__(self, command: Callable[[], T]) -> None:

@@ -40,7 +40,7 @@ class Job:
     """Whether the reply may have the version of a value: an ETag or a CAS ID."""
     seed: int = field(default_factory=partial(random.getrandbits, 64))
     """The seed for the command's random choices. They repeat in each run, so that they lead to the same keys."""
-    previous: "Job | None" = None
+    previous: Job | None = None
     """The job before this one in the client's pipeline, which must take effect first."""
     on_done: Callable[[], object] | None = None
     """Is called on the scheduler's thread when the job is done, and must not block."""

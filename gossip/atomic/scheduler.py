@@ -63,7 +63,7 @@ PING_SECONDS = 0.2
 """Seconds between the pings of a node whose jobs wait. So all nodes find a silent peer in the same second. Otherwise
 each would spend that second while it holds the keys, one after the other."""
 
-_Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
+type _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
 
 

@@ -28,7 +28,7 @@ here, and a bootstrapping node may hold a request for 4 s."""
 
 TOO_FEW_PEERS = "too few peers acked the write in time"
 
-NewParser = Callable[[str, str], ArgumentParser]
+type NewParser = Callable[[str, str], ArgumentParser]
 """Creates a command's parser from two texts for its help: (description, exit statuses)."""
 
 

@@ -156,6 +156,6 @@ def _parse_frame(number: int, line: bytes, *names: str) -> Mapping[str, Any]:
 def _parse_short_object(line: bytes) -> dict[str, Any]:
     try:
         fields = json.loads(line) if len(line) <= _MAX_FRAME_CHARACTERS else None
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         return {}
     return fields if isinstance(fields, dict) else {}

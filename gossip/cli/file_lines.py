@@ -8,7 +8,7 @@ import io
 import json
 import zlib
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, override
 
 MAX_LINE_CHARACTERS = 33 * 2**20
 """Characters after which a line is split. The line of the largest value, 16 MiB, is shorter."""
@@ -28,9 +28,11 @@ class _Sniffed(io.RawIOBase):
         self._stream = stream
         self.start = self._unread = stream.read(4)
 
+    @override
     def readable(self) -> bool:
         return True
 
+    @override
     def readinto(self, buffer: Any) -> int:
         data = self._unread[: len(buffer)] or self._stream.read1(len(buffer))
         self._unread = self._unread[len(data) :]
@@ -56,7 +58,7 @@ def read_lines(file: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
         raise DamagedFile(f"line {number}: the text is cut off, or is not UTF-8 or UTF-16; export again") from None
     except EOFError:
         raise DamagedFile("the gzip data is cut off; copy the file again, or export again") from None
-    except (gzip.BadGzipFile, zlib.error):
+    except gzip.BadGzipFile, zlib.error:
         doubt = ", so the values imported from it may be wrong" if number > 1 else ""
         advice = "copy the file again as binary data, without a terminal (`kubectl exec -t`), or export again"
         raise DamagedFile(f"the gzip data is damaged{doubt}; {advice}") from None

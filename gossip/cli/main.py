@@ -9,7 +9,7 @@ import sys
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 from functools import partial
-from typing import NoReturn
+from typing import NoReturn, override
 
 from gossip.cli import (
     DONE,
@@ -191,9 +191,11 @@ def _advise_prefix(typed: str, argv: Sequence[str]) -> str:
 class _Parser(ArgumentParser):
     """An argument parser that raises WrongUsage instead of printing the usage and exiting."""
 
+    @override
     def error(self, message: str) -> NoReturn:
         raise WrongUsage(f"{message}; see {self.prog} --help")
 
+    @override
     def print_help(self, file: object = None) -> None:
         write_line(self.format_help(), end="")  # so that a failure is reported like that of any other output
 

@@ -39,7 +39,7 @@ def key_prefix(argument: str) -> str:
 
 
 def guarded(
-    batches: Iterator[Batch], prefixes: Sequence[str], live: Collection[str], form: "Form | None"
+    batches: Iterator[Batch], prefixes: Sequence[str], live: Collection[str], form: Form | None
 ) -> Iterator[Batch]:
     """Yields a file's batches, unless the guard refuses the file. Raises DamagedFile.
 

@@ -12,7 +12,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import NoReturn
+from typing import NoReturn, override
 
 from gossip import __version__
 from gossip.cli.source_argument import quote_unknown, without_passwords
@@ -120,6 +120,7 @@ def main(argv: Sequence[str] | None = None, environ: Mapping[str, str] | None = 
 class _Parser(argparse.ArgumentParser):
     """The parser of a node's flags. It raises SettingError instead of printing the usage and exiting."""
 
+    @override
     def error(self, message: str) -> NoReturn:
         raise SettingError(f"{message}; see --help")
 
@@ -145,6 +146,7 @@ class _Parser(argparse.ArgumentParser):
             raise SettingError(without_passwords(message, argv))
         return vars(flags)
 
+    @override
     def format_help(self) -> str:
         # Imported here, because only --help needs the commands, and a running node should not load them.
         from gossip.cli.main import COMMANDS

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from gossip.keyspace.attributes import Item
     from gossip.seeds.guard import Form
 
-Seeds = Mapping[bytes, "Item"]
+type Seeds = Mapping[bytes, Item]
 
 
 class SeedSource(NamedTuple):
@@ -38,7 +38,7 @@ def seed_prefix(argument: str) -> str:
         raise ArgumentTypeError(str(error).removeprefix("--seed-prefix ")) from None
 
 
-def settings_of(stats: Mapping[str, str], prefix: str) -> "Settings":
+def settings_of(stats: Mapping[str, str], prefix: str) -> Settings:
     """Returns settings with this SEED_PREFIX, and with the limits of the node that has these statistics."""
     from dataclasses import replace
 
@@ -54,7 +54,7 @@ def settings_of(stats: Mapping[str, str], prefix: str) -> "Settings":
     )
 
 
-def read_seed_file(source: SeedSource, settings: "Settings", warn: Callable[[str], None]) -> tuple[Seeds, "Form"]:
+def read_seed_file(source: SeedSource, settings: Settings, warn: Callable[[str], None]) -> tuple[Seeds, Form]:
     """Returns the items by key, and the file's form for the guard. Raises OSError or DamagedFile.
 
     `warn` gets each problem that doesn't prevent the import.

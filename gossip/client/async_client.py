@@ -7,7 +7,7 @@ import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, override
 
 from .background import Callback, EventStream, MirroredKeys
 from .client import drive
@@ -20,9 +20,6 @@ from .operations import target
 from .processes import PerProcess
 from .results import Event, Message, parse_message
 from .wording import as_method_of
-
-T = TypeVar("T")
-Stream = TypeVar("Stream", bound="AsyncEvents[Any]")
 
 
 class AsyncioStream:
@@ -66,7 +63,7 @@ def _is_readable(descriptor: int) -> bool:
     return bool(poll.poll(0))
 
 
-async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator[None, None]:
+async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator[None]:
     """An async generator that aborts `transport` when the generator is closed.
 
     `asyncio.run` closes all async generators before it closes its event loop. This ties the connection's lifetime to
@@ -79,7 +76,7 @@ async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator
         transport.abort()
 
 
-async def within(seconds: float, awaited: Awaitable[T]) -> T:
+async def within[T](seconds: float, awaited: Awaitable[T]) -> T:
     """Returns the result of `awaited`, or raises TimeoutError after `seconds`.
 
     Replaces `asyncio.wait_for`, which before Python 3.12 swallows a cancellation that coincides with the result.
@@ -124,12 +121,13 @@ async def _connect(host: str, port: int, timeout: float) -> AsyncioStream:
     return AsyncioStream(reader, transport)
 
 
-class PerLoop(PerProcess[T]):
+class PerLoop[T](PerProcess[T]):
     """Holds a separate, lazily created value for each event loop of each process.
 
     Values of closed loops are dropped.
     """
 
+    @override
     def _owner(self) -> object:
         owner = os.getpid(), asyncio.get_running_loop()
         if owner not in self._values:
@@ -165,7 +163,7 @@ class _Semaphore:
         self._semaphore.release()
 
 
-def _with_own_operations(cls: type[T]) -> type[T]:
+def _with_own_operations[T](cls: type[T]) -> type[T]:
     """A class decorator that names the inherited operations after the class, for Python's errors about arguments."""
     for name in dir(ComputingOperations):
         if not name.startswith("_"):
@@ -206,7 +204,7 @@ class AsyncClient(ComputingOperations):
         """For `keep`, whose writes and deletes don't wait behind a burst of other calls."""
         self._keeper = PerLoop[Keeper](partial(_TaskKeeper, self._renewals))
 
-    async def __aenter__(self) -> "AsyncClient":
+    async def __aenter__(self) -> AsyncClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -219,7 +217,7 @@ class AsyncClient(ComputingOperations):
             self._connections.close()
             self._renewals.close()
 
-    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> "AsyncKept":
+    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> AsyncKept:
         """Returns an async context manager that writes a value, keeps renewing its TTL, and deletes it on exit.
 
         If the process dies, the value expires after `ttl`.
@@ -249,7 +247,7 @@ class AsyncClient(ComputingOperations):
 
     def watch(
         self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None, values: bool = False
-    ) -> "AsyncWatch":
+    ) -> AsyncWatch:
         """Returns an async iterator over changes of `keys` and of keys with a `prefix`, or else of all keys.
 
         Use it in an `async with` block. With `since`, the `id` of an event, the watch resumes after that event.
@@ -261,7 +259,7 @@ class AsyncClient(ComputingOperations):
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None
-    ) -> "AsyncSubscription":
+    ) -> AsyncSubscription:
         """Returns an async iterator over the pub/sub messages in `channels` and in channels that match a `pattern`.
 
         Use it in an `async with` block. `on_gap()` is called after a reconnect, because messages may have been missed.
@@ -337,7 +335,7 @@ class _TaskStream(EventStream):
         return self._unread.popleft()
 
 
-class AsyncEvents(AsyncIterator[T]):
+class AsyncEvents[T](AsyncIterator[T]):
     """Base class of async watches and subscriptions: connects for the duration of an `async with` block.
 
     Without a block, it connects at the first read. A cancelled read may be a timeout or the end, so the stream lasts
@@ -362,7 +360,7 @@ class AsyncEvents(AsyncIterator[T]):
         """Whether the iteration has ended."""
         return self._stream.closed
 
-    async def __aenter__(self: "Stream") -> "Stream":
+    async def __aenter__[Stream: AsyncEvents[Any]](self: Stream) -> Stream:
         """Starts the stream. Raises NotReachable or RequestRefused."""
         await self._stream.open()
         return self
@@ -374,6 +372,7 @@ class AsyncEvents(AsyncIterator[T]):
         """Returns the next server-sent event, or None once the stream is closed. Raises RequestRefused."""
         return await self._stream.next_event()
 
+    @override
     async def __anext__(self) -> T:
         """Waits for the stream's next event or message. If the wait is cancelled, the next call gets that item.
 
@@ -406,7 +405,7 @@ class AsyncKept:
         self._keeper = keeper
         self._key, self._value, self._ttl = key, value, ttl
 
-    async def __aenter__(self) -> "AsyncKept":
+    async def __aenter__(self) -> AsyncKept:
         keeper = self._keeper.get()
         kept = await keeper.add(self._key, self._value, self._ttl)
         # The key that this object keeps alive is deleted when the `async with` block ends. Register that cleanup for
@@ -427,18 +426,21 @@ class _TaskKeeper(Keeper):
         super().__init__(connections)
         self._woken = asyncio.Event()
 
+    @override
     def _start(self) -> None:
         self._task = asyncio.create_task(self.run(), name="keep")
         self._task.add_done_callback(self._on_done)
 
-    def _on_done(self, task: "asyncio.Task[None]") -> None:
+    def _on_done(self, task: asyncio.Task[None]) -> None:
         if task.cancelled():  # an application may cancel all tasks, and go on. Its next key starts another task.
             self._next_round = None
 
+    @override
     async def _sleep(self, seconds: float) -> None:
         with suppress(TimeoutError):
             await within(seconds, self._woken.wait())
         self._woken.clear()
 
+    @override
     def _wake(self) -> None:
         self._woken.set()

@@ -10,7 +10,7 @@ import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
 from contextlib import suppress
-from typing import Any
+from typing import Any, override
 from weakref import WeakSet
 
 from .callbacks import call_back, log_exception
@@ -36,7 +36,7 @@ If so, each lookup in a mirror (a client-side copy of keys) must check that this
 which takes five times as long as the lookup.
 """
 
-Callback = Callable[[str, bytes | None], object]
+type Callback = Callable[[str, bytes | None], object]
 """The type of the callback with which `Client.follow` reports a changed key to the application.
 
 It gets the key and its new value, or None if the key was deleted or has expired.
@@ -125,7 +125,7 @@ class EventStream:
             _, parser = link
             try:
                 await anext(parser)
-            except (OSError, StopAsyncIteration):
+            except OSError, StopAsyncIteration:
                 self._disconnect()
 
     async def connect(self, *, retry: bool = True) -> None:
@@ -255,18 +255,23 @@ class MirroredKeys(Mapping[str, bytes]):
         self.follower.get()
         return not (self._complete and self._watch.connected)
 
+    @override
     def __getitem__(self, key: str) -> bytes:
         return (self._current() if _FORKS_SILENTLY else self._values)[key]
 
+    @override
     def __iter__(self) -> Iterator[str]:
         return iter(self.copy())
 
+    @override
     def __len__(self) -> int:
         return len(self._current())
 
+    @override
     def values(self) -> ValuesView[bytes]:
         return self.copy().values()
 
+    @override
     def items(self) -> ItemsView[str, bytes]:
         return self.copy().items()
 

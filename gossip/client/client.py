@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Itera
 from contextlib import ExitStack, suppress
 from datetime import timedelta  # noqa: F401
 from functools import partial, update_wrapper
-from typing import Any, ClassVar, Concatenate, ParamSpec, TypeVar
+from typing import Any, ClassVar, Concatenate, override
 
 from .background import Callback, EventStream, MirroredKeys
 from .callbacks import NEEDS_ASYNC_CLIENT, refuse_coroutine_function
@@ -28,14 +28,11 @@ from .processes import PerProcess
 from .results import Entry, Event, Imported, ManyWritten, Message, RateLimit, Written, parse_message  # noqa: F401
 from .wording import as_method_of
 
-T = TypeVar("T")
-P = ParamSpec("P")
-
 _CLOSE_SECONDS = 1.0
 """The longest wait for a mirror's thread. Its callback may need a lock that the caller of `close` holds."""
 
 
-def _described_as(operation: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
+def _described_as[**P, T](operation: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Returns a decorator that gives a blocking method the name, docstring and signature of a coroutine method.
 
     Unlike `functools.wraps`, it leaves no `__wrapped__`. From Python 3.13 on, `Mock(spec=Client)` follows that
@@ -52,26 +49,26 @@ def _described_as(operation: Callable[..., object]) -> Callable[[Callable[P, T]]
     return describe
 
 
-def _method(
+def _method[**P, T](
     operation: Callable[Concatenate[Operations, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate["Client", P], T]:
+) -> Callable[Concatenate[Client, P], T]:
     """Wraps a coroutine method of `Operations` as a blocking method of `Client`."""
     operation = as_method_of("Client", __name__, operation)
 
     @_described_as(operation)
-    def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return run(operation(client._operations, *args, **kwargs))
 
     return method
 
 
-def _iterator(
+def _iterator[**P, T](
     operation: Callable[Concatenate[Operations, P], AsyncIterator[T]],
-) -> Callable[Concatenate["Client", P], Iterator[T]]:
+) -> Callable[Concatenate[Client, P], Iterator[T]]:
     """Wraps an async generator method of `Operations` as a method of `Client` that returns a blocking iterator."""
     operation = as_method_of("Client", __name__, operation)
 
-    def method(client: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+    def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         results = operation(client._operations, *args, **kwargs)
         while True:
             try:
@@ -83,7 +80,7 @@ def _iterator(
     return update_wrapper(method, operation)
 
 
-async def _next_of(results: AsyncIterator[T]) -> T:
+async def _next_of[T](results: AsyncIterator[T]) -> T:
     """Calls `anext` only within `run`, because that call already shows a generator to the event loop."""
     return await anext(results)
 
@@ -91,7 +88,7 @@ async def _next_of(results: AsyncIterator[T]) -> T:
 class Closing:
     """Mixin that makes a class a context manager, which calls `close()` at the end of the `with` block."""
 
-    def __enter__(self: T) -> T:
+    def __enter__[T](self: T) -> T:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -145,6 +142,7 @@ class Client(Closing):
         """For `keep`, whose writes and deletes don't wait behind a burst of other calls."""
         self._keeper = PerProcess(partial(_ThreadKeeper, self._renewals))
 
+    @override
     def close(self) -> None:
         """Closes idle connections. You can still use the client: it opens new ones."""
         self._connections.close()
@@ -176,7 +174,7 @@ class Client(Closing):
         refuse_coroutine_function(ttl)
         return run(self._operations.get_or_compute(key, compute, ttl=ttl, patience=patience))
 
-    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> "Kept":
+    def keep(self, key: str, value: bytes | str, *, ttl: Duration) -> Kept:
         """Writes a value, keeps renewing its TTL during a `with` block, and deletes the key when the block ends.
 
         If the process dies inside the block, the value expires after `ttl` seconds. If another client overwrites the
@@ -184,7 +182,7 @@ class Client(Closing):
         """
         return Kept(self._keeper.get(), key, value, ttl)
 
-    def follow(self, prefix: str, callback: Callback | None = None, *, optional: bool = False) -> "Mirror":
+    def follow(self, prefix: str, callback: Callback | None = None, *, optional: bool = False) -> Mirror:
         """Returns a local, read-only dict of all keys that start with `prefix`, which a thread keeps up to date.
 
         Use it for values that you read often. `callback(key, value)` is called for each key of the initial load, and
@@ -198,7 +196,7 @@ class Client(Closing):
 
     def watch(
         self, *keys: str, prefix: str | Iterable[str] = (), since: str | None = None, values: bool = False
-    ) -> "Watch":
+    ) -> Watch:
         """Iterates over changes of `keys` and of keys that start with a `prefix`; without either, over all changes.
 
         The watch reports changes made after this call. With `since`, the `id` of an event, it resumes after that event.
@@ -216,7 +214,7 @@ class Client(Closing):
 
     def subscribe(
         self, *channels: str, pattern: str | Iterable[str] = (), on_gap: Callable[[], object] | None = None
-    ) -> "Subscription":
+    ) -> Subscription:
         """Iterates over the pub/sub messages published from now on, in `channels` and in channels that match `pattern`.
 
         `on_gap()` is called whenever messages may be missing, because the connection was interrupted.
@@ -233,7 +231,7 @@ class Client(Closing):
         return subscription
 
 
-class BlockingEvents(EventStream, Closing, Iterator[T]):
+class BlockingEvents[T](EventStream, Closing, Iterator[T]):
     """Base class of `Watch` and `Subscription`: a blocking iterator over a node's server-sent events.
 
     To end it, call `close()` from any thread, or leave its `with` block.
@@ -244,13 +242,16 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
         self._reading = PerProcess(threading.Lock)
         self._closing = PerProcess(threading.Event)
 
+    @override
     async def pause(self, seconds: float) -> None:
         self._closing.get().wait(seconds)
 
+    @override
     async def next_event(self) -> Event | None:
         with self._reading.get():
             return await super().next_event()
 
+    @override
     def close(self) -> None:
         """Closes the stream, which ends the iteration.
 
@@ -267,6 +268,7 @@ class BlockingEvents(EventStream, Closing, Iterator[T]):
             self._disconnect()
             reading.release()
 
+    @override
     def __next__(self) -> T:
         """Waits for the stream's next event or message.
 
@@ -306,6 +308,7 @@ class Mirror(MirroredKeys, Closing):
             raise
         self.follower.set(self.follow_in_thread())
 
+    @override
     def close(self) -> None:
         """Stops updating this client-side copy of keys. Its current values stay readable.
 
@@ -330,6 +333,7 @@ class Kept(Closing):
         self._cleanup = PerProcess[Any](ExitStack)
         self._cleanup.get().callback(lambda: run(keeper.remove(kept)))
 
+    @override
     def close(self) -> None:
         """Stops renewing the key's TTL and deletes the key, unless another client has overwritten it.
 
@@ -345,13 +349,16 @@ class _ThreadKeeper(Keeper):
         super().__init__(connections)
         self._woken = threading.Event()
 
+    @override
     def _start(self) -> None:
         threading.Thread(target=lambda: run(self.run()), name="keep", daemon=True).start()
 
+    @override
     async def _sleep(self, seconds: float) -> None:
         self._woken.wait(seconds)
         self._woken.clear()
 
+    @override
     def _wake(self) -> None:
         self._woken.set()
 
@@ -449,7 +456,7 @@ async def _connect(host: str, port: int, timeout: float) -> BlockingStream:
     return BlockingStream(socket.create_connection((host, port), timeout))
 
 
-def run(coroutine: Awaitable[T]) -> T:
+def run[T](coroutine: Awaitable[T]) -> T:
     """Returns the result of `drive`, and hides the coroutine's async generators from this thread's event loop.
 
     An event loop closes the generators that began under it when it ends, even while another thread reads them.
@@ -464,7 +471,7 @@ def run(coroutine: Awaitable[T]) -> T:
         sys.set_asyncgen_hooks(*hooks)
 
 
-def drive(coroutine: Awaitable[T]) -> T:
+def drive[T](coroutine: Awaitable[T]) -> T:
     """Runs a coroutine without an event loop, and returns its result.
 
     The coroutine may block. If it suspends, as an application's callback might, it gets a TypeError there.

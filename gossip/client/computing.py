@@ -12,8 +12,6 @@ Invariants:
   They would otherwise take the claim one after the other, in a queue without a bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from inspect import isawaitable
@@ -25,8 +23,8 @@ from .messages import parsing_response
 from .operations import Operations, key_path
 from .results import ConditionFailed, GossipcarError, NotConfirmed, NotReachable, RequestRefused, Written, encode_value
 
-Compute = Callable[[], bytes | str | Awaitable[bytes | str]]
-Ttl = Duration | Callable[[bytes], Duration | Awaitable[Duration]]
+type Compute = Callable[[], bytes | str | Awaitable[bytes | str]]
+type Ttl = Duration | Callable[[bytes], Duration | Awaitable[Duration]]
 """For how long a computed value is fresh, or a function that gets the value and returns that duration."""
 
 _CLAIM = "claim/"

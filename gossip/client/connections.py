@@ -15,14 +15,12 @@ Invariants:
   the node answers the probe, or any other request meanwhile. Concurrent requests share a probe.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, override
 from urllib.parse import urlsplit
 
 from . import reasons, redirects
@@ -109,6 +107,7 @@ class Connections:
         self._probed_at = self._answered_at = -math.inf
         """When the latest liveness probe began, and when the node last answered, in monotonic seconds."""
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         # Pickle only the constructor's arguments, not the node URL that was found by trying DEFAULT_URLS. If the caller
         # gave no URL, the unpickled object then searches again on the machine where it is unpickled.
@@ -227,7 +226,7 @@ class Connections:
         while True:
             try:
                 return await self._open(retries.deadline)
-            except (OSError, NotReachable):
+            except OSError, NotReachable:
                 if not await retries.back_off():
                     raise
 
@@ -345,6 +344,6 @@ def _parse_url(url: str) -> tuple[str, int]:
         if parts.scheme == "http" and parts.hostname and not parts.path.strip("/") and not parts.query:
             # Encode the host as connecting would, so that an impossible name, such as `a..b`, fails here.
             return parts.hostname.encode("idna").decode(), parts.port or 80
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     raise ValueError(f"{url!r} is not the URL of a node, such as http://localhost:8080")

@@ -3,7 +3,7 @@
 import time
 from datetime import timedelta
 
-Duration = float | timedelta
+type Duration = float | timedelta
 """A number of seconds, or a `timedelta`."""
 
 _MIN_TIMEOUT_SECONDS = 0.001

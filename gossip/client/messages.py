@@ -1,17 +1,13 @@
 """HTTP requests and responses, and the checks that tell a node's response from another program's."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from . import reasons
 from .results import NotConfirmed, NotReachable, RequestRefused, refusal
-
-T = TypeVar("T")
 
 _USE_NODE_ADDRESS = "use the address that the node prints when it starts"
 
@@ -96,7 +92,7 @@ class HttpResponse(NamedTuple):
             raise not_a_node(self.url)
         return self
 
-    def json(self, convert: Callable[[Any], T]) -> T:
+    def json[T](self, convert: Callable[[Any], T]) -> T:
         """Parses the body as JSON, and returns what `convert` makes of it.
 
         If either fails, raises NotReachable, because the server is not a node.
@@ -130,7 +126,7 @@ class HttpResponse(NamedTuple):
         """Whether the node closes the connection after this response."""
         return self.headers.get("connection", "").lower() == "close"
 
-    def if_acked(self, result: T) -> T:
+    def if_acked[T](self, result: T) -> T:
         """Returns the result of a write. If the write is unacked, raises NotConfirmed with that result."""
         if self.is_unacked:
             raise NotConfirmed(self.confirmed or 0, result=result)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from .wording import in_python_terms
 
-OnWarning = Callable[[str], object]
+type OnWarning = Callable[[str], object]
 """A function that gets the text of each of a node's warnings."""
 
 MAX_LOGGED = 50

@@ -8,16 +8,14 @@ So the client keeps each such resource in a `PerProcess`.
 import os
 import threading
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any, override
 
 _locks: dict[int, Any] = {}
 """By process ID, the lock that `PerProcess` holds while it creates a value. A forked child never uses its parent's
 lock."""
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """Holds a separate, lazily created value for each process, as `threading.local` does for each thread.
 
     A forked child never touches the value that it inherited, because closing that value could disturb the parent. A
@@ -50,5 +48,6 @@ class PerProcess(Generic[T]):
         # Read the PID on each access, because uWSGI forks without running the hooks of `os.register_at_fork`.
         return os.getpid()
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._create,)

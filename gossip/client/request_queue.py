@@ -9,11 +9,9 @@ Invariants:
 import math
 import time
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from .pool import Pool
-
-T = TypeVar("T")
 
 LOCAL_TURNS = 32
 """Turns for the requests that the node answers by itself."""
@@ -42,7 +40,7 @@ class RequestQueue:
         self._hangs = 0
         """The number of requests that have timed out while no other request got a response."""
 
-    async def run(self, send: Callable[[Pool], Awaitable[T]], deadline: float) -> T:
+    async def run[T](self, send: Callable[[Pool], Awaitable[T]], deadline: float) -> T:
         """Waits for a turn, and returns the result of `send`.
 
         Raises TimeoutError, without calling `send`, if the wait reaches `deadline`, in monotonic seconds. With an
@@ -57,7 +55,7 @@ class RequestQueue:
         finally:
             self._turns.release()
 
-    async def _run_now(self, send: Callable[[Pool], Awaitable[T]]) -> T:
+    async def _run_now[T](self, send: Callable[[Pool], Awaitable[T]]) -> T:
         responses = self._responses
         try:
             response = await send(self.pool)

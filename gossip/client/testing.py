@@ -57,7 +57,7 @@ class PrivateNode(_UrlAndClient):
     redis_url: str = ""
     """The URL of the node's Redis port, for the application's REDIS_URL; empty if a flag has turned the port off."""
 
-    def __new__(cls, url: str, client: Client, *, redis_url: str = "") -> "PrivateNode":
+    def __new__(cls, url: str, client: Client, *, redis_url: str = "") -> PrivateNode:
         self = super().__new__(cls, url, client)
         self.redis_url = redis_url
         return self
@@ -113,7 +113,7 @@ def _running_process(*flags: str) -> Iterator[dict[str, str]]:
                 process.kill()
 
 
-def _read_urls(process: "subprocess.Popen[bytes]") -> dict[str, str]:
+def _read_urls(process: subprocess.Popen[bytes]) -> dict[str, str]:
     """Returns the URLs that a starting node prints, by the name of the port; none if it exits or times out first."""
     timer = threading.Timer(_START_SECONDS, process.kill)
     timer.start()
@@ -184,5 +184,5 @@ else:
         """Returns False if the application has its own fixture of this name, which must keep its place in the order."""
         try:  # pytest has no public way to ask
             return bool(request.node._fixtureinfo.name2fixturedefs[name][-1].func.__module__ == __name__)
-        except (AttributeError, LookupError):
+        except AttributeError, LookupError:
             return False

@@ -41,7 +41,7 @@ class Stream(Protocol):
     def close(self) -> None: ...
 
 
-Connect = Callable[[str, int, float], Awaitable[Stream]]
+type Connect = Callable[[str, int, float], Awaitable[Stream]]
 """A function `(host, port, timeout in seconds)` that opens a TCP connection. It raises OSError on failure."""
 
 

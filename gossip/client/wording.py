@@ -4,9 +4,7 @@ import re
 from collections.abc import Callable
 from functools import update_wrapper
 from types import FunctionType
-from typing import Any, TypeVar, cast
-
-Function = TypeVar("Function", bound=Callable[..., Any])
+from typing import Any, cast
 
 _ARGUMENTS = {
     "add": "n",
@@ -23,7 +21,7 @@ _SUBJECT = re.compile(r"[\w-]+(?= must be | has an ETag )|the parameter '(\w+)'"
 """The parameter or header with which a node's sentence begins."""
 
 
-def as_method_of(class_name: str, module: str, function: Function) -> Function:
+def as_method_of[Function: Callable[..., Any]](class_name: str, module: str, function: Function) -> Function:
     """Returns a copy of `function` with the qualified name `<class_name>.<name>`, in `module`.
 
     Python puts that name into a TypeError about arguments, and both clients share the original function.

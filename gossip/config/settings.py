@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from importlib.util import find_spec
 from itertools import combinations
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 from gossip.config import PATH_NOT_CONTENT
 from gossip.config.pod import pod_ip
@@ -585,6 +585,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
 class _AddToList(argparse.Action):
     """Joins the values of a repeated flag with commas, instead of keeping only the last one."""
 
+    @override
     def __call__(
         self, parser: object, namespace: argparse.Namespace, values: object, option_string: object = None
     ) -> None:

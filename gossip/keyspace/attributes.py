@@ -19,7 +19,7 @@ from gossip.store.entries.attributes import (
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING, ValueType
 
-Attributes = bytes
+type Attributes = bytes
 """The encoded attributes of a value. A front end passes them on, and never looks into them."""
 
 COLLECTION_FLAGS = 1 << 30

@@ -17,7 +17,7 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
-Keys = Collection[bytes] | None
+type Keys = Collection[bytes] | None
 """The keys of an operation; None stands for all keys."""
 
 _ANNOUNCEMENT_SECONDS = 0.0005
@@ -29,7 +29,7 @@ lets it finish, instead of blocking until the transaction ends."""
 class KeyLocks:
     """The locks that isolate transactions on one node's keyspace. Thread-safe."""
 
-    def __init__(self, mutex: "threading.RLock") -> None:
+    def __init__(self, mutex: threading.RLock) -> None:
         """`mutex` is the store's `read_mutex`, unless these locks serve one private keyspace."""
         self.mutex = mutex
         self.long_transactions: set[int] = set()

@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from gossip.atomic.job import Job
 from gossip.atomic.scheduler import Scheduler
@@ -11,15 +11,12 @@ from gossip.keyspace.effect import Traits
 from gossip.net.blocking import about_to_block
 from gossip.sync.push.acks import Acks
 
-T = TypeVar("T")
-U = TypeVar("U")
-
 NO_ACKS_NEEDED = Acks(0, is_enough=True)
 
 _UNRESOLVED = object()
 
 
-class Pending(Generic[T]):
+class Pending[T]:
     """A command's result and acks, which are not known yet. Only one thread uses it at a time.
 
     A client with a pipeline adds it there. Any other client calls `start`.
@@ -29,7 +26,7 @@ class Pending(Generic[T]):
         self,
         job: Job,
         scheduler: Scheduler,
-        finish: Callable[["Pending[Any]"], object],
+        finish: Callable[[Pending[Any]], object],
         is_atomic: bool,
         traits: Traits,
     ) -> None:
@@ -56,7 +53,7 @@ class Pending(Generic[T]):
         """Submits the job. Returns at once."""
         self._scheduler.submit([self.job])
 
-    def then(self, step: Callable[[T], U]) -> "Pending[U]":
+    def then[U](self, step: Callable[[T], U]) -> Pending[U]:
         """Makes `result` pass the command's result through `step`, on the client's thread. Returns this object."""
         self._steps += (step,)
         chained: Pending[Any] = self
@@ -84,6 +81,6 @@ class Pending(Generic[T]):
                 done.wait()
 
 
-def then(outcome: T | Pending[T], step: Callable[[T], U]) -> U | Pending[U]:
+def then[T, U](outcome: T | Pending[T], step: Callable[[T], U]) -> U | Pending[U]:
     """Returns the result of `step` for a command's outcome: now, or once a pending command is done."""
     return outcome.then(step) if isinstance(outcome, Pending) else step(outcome)

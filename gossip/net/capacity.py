@@ -19,7 +19,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from enum import Enum, auto
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.limits import Limits
@@ -65,9 +65,6 @@ class OpenConnection(Protocol):
         """Returns whether the socket holds received bytes. Consumes none, and doesn't block."""
 
 
-C = TypeVar("C", bound=OpenConnection)
-
-
 class Capacity:
     """Decides about the new clients of one server, and warns. Only the thread that accepts them uses it."""
 
@@ -77,7 +74,7 @@ class Capacity:
         self._last_accept: MonotonicSeconds = time.monotonic()
         """When a client was last accepted without replacing another."""
 
-    def decide(self, count: int, closable: Iterable[C]) -> tuple[AcceptDecision, list[C]]:
+    def decide[C: OpenConnection](self, count: int, closable: Iterable[C]) -> tuple[AcceptDecision, list[C]]:
         """Returns the decision about the next client, and the connections that the server must close first.
 
         `count` is the number of open connections, without rejected ones. `closable` are those that may be closed.
@@ -102,7 +99,7 @@ class Capacity:
     def _for_log(self) -> dict[str, int]:
         return {"limit": self._limits.connections}
 
-    def _longest_idle(self, connections: list[C], now: MonotonicSeconds) -> list[C]:
+    def _longest_idle[C: OpenConnection](self, connections: list[C], now: MonotonicSeconds) -> list[C]:
         """Returns the connection that has been idle for longest; none if each may have a request in flight."""
         # In a burst, a client opens all its connections before it sends the first request, which can take seconds.
         first_request_seconds = self._limits.request_seconds if self._limits.queues_clients else _MIN_IDLE_SECONDS
@@ -116,7 +113,7 @@ class Capacity:
         return next(([each] for each in sorted(idle, key=lambda each: -idle[each]) if not each.has_input()), [])
 
 
-def _finished(connections: list[C]) -> list[C]:
+def _finished[C: OpenConnection](connections: list[C]) -> list[C]:
     """Returns the connections whose client has its last response, but is slow to close, as in a burst of its own."""
     return [each for each in connections if each.lingering and not each.has_input()]
 

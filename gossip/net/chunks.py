@@ -2,12 +2,9 @@
 
 import math
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
-
-C = TypeVar("C")
 
 
-def join_small(chunks: Iterable[C], small_bytes: int, max_bytes: float = math.inf) -> Iterator[C | bytes]:
+def join_small[C](chunks: Iterable[C], small_bytes: int, max_bytes: float = math.inf) -> Iterator[C | bytes]:
     """Yields the chunks, with adjacent `bytes` below `small_bytes` joined into chunks of at most `max_bytes`.
 
     Yields no empty bytes.

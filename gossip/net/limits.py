@@ -59,7 +59,7 @@ class Limits(NamedTuple):
     """Whether the node's settings choose these limits. Those of the peer port and the health port are fixed."""
 
     @classmethod
-    def from_settings(cls, settings: Settings) -> "Limits":
+    def from_settings(cls, settings: Settings) -> Limits:
         """Returns the limits that the settings choose for clients."""
         return cls(
             connections=settings.max_connections,
@@ -96,7 +96,7 @@ class MemoryBudget:
     - FIFO: shares are granted in order. Otherwise small ones could delay a large one forever.
     """
 
-    def __init__(self, size: int, parent: "MemoryBudget | None" = None) -> None:
+    def __init__(self, size: int, parent: MemoryBudget | None = None) -> None:
         """Creates a budget of `size` bytes. Each share is also charged to the `parent` budget, if there is
         one."""
         self._free = self._size = size

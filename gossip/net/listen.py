@@ -6,7 +6,6 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from gossip.net.limits import MemoryBudgets
 from gossip.net.listener import Listener
@@ -24,9 +23,7 @@ class PortUnavailable(Exception):
         self.problem = problem
 
 
-S = TypeVar("S", bound=Listener)
-
-MakeServer = Callable[..., S]
+type MakeServer[S: Listener] = Callable[..., S]
 """Makes a server, given a host, a port and the keyword argument `memory_budgets`. Raises OSError."""
 
 _NO_SUCH_ADDRESS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
@@ -43,7 +40,7 @@ _PROBE_SECONDS = 0.05
 """Time limit for a connection to this machine. The kernel accepts one at once, but Windows takes 2 s to refuse."""
 
 
-def open_servers(
+def open_servers[S: Listener](
     hosts: Sequence[str],
     port: int,
     make: MakeServer[S],
@@ -67,7 +64,7 @@ def open_servers(
         raise PortUnavailable(name, port, f"cannot be opened at {' and '.join(hosts)} ({reason})") from error
 
 
-def _open_all(
+def _open_all[S: Listener](
     hosts: Sequence[str],
     port: int,
     make: MakeServer[S],
@@ -92,7 +89,7 @@ def _open_all(
     return servers
 
 
-def _open(host: str, port: int, make: Callable[[str, int], S]) -> S:
+def _open[S: Listener](host: str, port: int, make: Callable[[str, int], S]) -> S:
     try:
         return _open_unless_served(host, port, make)
     except OSError as error:
@@ -101,7 +98,7 @@ def _open(host: str, port: int, make: Callable[[str, int], S]) -> S:
         raise
 
 
-def _open_unless_served(host: str, port: int, make: Callable[[str, int], S]) -> S:
+def _open_unless_served[S: Listener](host: str, port: int, make: Callable[[str, int], S]) -> S:
     is_served = not _BIND_REFUSES_OVERLAP and port != 0 and is_listening(host, port)
     # Bind in any case, so that other errors come first, as on Linux: a forbidden port leads to the fallback.
     server = make(host, port)

@@ -7,7 +7,7 @@ import socketserver
 import sys
 import threading
 from collections.abc import Callable
-from typing import Any
+from typing import Any, override
 
 from gossip.net.capacity import AcceptDecision
 from gossip.net.limits import Limits, MemoryBudgets, open_files_limit
@@ -63,6 +63,7 @@ class Listener(socketserver.TCPServer):
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         super().__init__((host, port), handler_class)
 
+    @override
     def server_bind(self) -> None:
         if self.address_family == socket.AF_INET6:
             dual_stack = self.server_address[0] == ALL_INTERFACES

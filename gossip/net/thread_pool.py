@@ -18,7 +18,7 @@ from gossip.net.wake_ups import send_wake_ups
 _IDLE_SECONDS = 2.0
 """Seconds without a job after which a thread ends, unless the pool is at its minimum."""
 
-_Job = Callable[[], object]
+type _Job = Callable[[], object]
 _Inbox = SimpleQueue[_Job | None]
 """Where an idle thread waits for a job. None ends the thread."""
 

@@ -9,6 +9,7 @@ import os
 from bisect import bisect_left
 from threading import get_ident
 from time import monotonic
+from typing import override
 
 DURATION_BOUNDS = (1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds, in seconds, of the buckets of the duration histograms. A final bucket (+Inf) is implied."""
@@ -157,6 +158,7 @@ class _SharedTally(Tally):
 
     __slots__ = ()
 
+    @override
     def count(self, method: str, status: int) -> None:
         try:
             self.counts[method][status] += 1
@@ -164,6 +166,7 @@ class _SharedTally(Tally):
             self.counts.setdefault(method, {}).setdefault(status, 0)
             self.count(method, status)
 
+    @override
     def time(self, start: float) -> None:
         seconds = monotonic() - start
         self.durations[bisect_left(DURATION_BOUNDS, seconds)] += 1

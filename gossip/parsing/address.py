@@ -3,7 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 ALL_INTERFACES = "::"
 """The wildcard host for a listening socket: binds every IPv4 and IPv6 address of the machine."""
@@ -23,6 +23,7 @@ class Address(NamedTuple):
     """An IP address or a host name, without brackets."""
     port: int
 
+    @override
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

@@ -34,10 +34,10 @@ from gossip.pubsub.subscriber_counts import ANSWER_SECONDS, ITEM_BYTES, MAX_QUER
 from gossip.store.keys.patterns import PatternIndex, compile_pattern, discard_and_shrink
 from gossip.store.store import Store
 
-Wake = Callable[[], object]
+type Wake = Callable[[], object]
 """A callback that wakes the thread that sends a client's queued publications."""
 
-Subscriber = Callable[[tuple[Publication, ...], bytes | None], Wake | None]
+type Subscriber = Callable[[tuple[Publication, ...], bytes | None], Wake | None]
 """A callback that gets consecutive publications of one channel, and the pattern that matched the channel; the pattern
 is None for a subscription by channel name. If several of its subscriptions match, it is called once for each, with the
 same tuple.
@@ -46,7 +46,7 @@ It may return a `Wake`. The broker calls each distinct `Wake` once, after all pu
 queued.
 """
 
-_Run = tuple[tuple[Publication, ...], Collection[bytes]]
+type _Run = tuple[tuple[Publication, ...], Collection[bytes]]
 """Consecutive publications to one channel, and the patterns that match the channel."""
 
 MAX_UNREAD_BYTES = 8 * 2**20

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Generic, NamedTuple, NoReturn, TypeVar
+from typing import NamedTuple, NoReturn
 
 from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
@@ -40,13 +40,12 @@ _REASONS = {
     _INVALID_PURPOSE: "its extended key usage must include server and client authentication",
 }
 
-_Value = TypeVar("_Value")
 
 files_log = logging.getLogger("gossipcar.files")
 certificates_log = logging.getLogger("gossipcar.certificates")
 
 
-class ReloadingValue(Generic[_Value]):
+class ReloadingValue[Value]:
     """A value that is loaded from files, and reloaded when the files change. Thread-safe.
 
     `get` checks the files at most once every CHECK_SECONDS.
@@ -55,7 +54,7 @@ class ReloadingValue(Generic[_Value]):
     def __init__(
         self,
         paths: Sequence[str],
-        load: Callable[[], _Value],
+        load: Callable[[], Value],
         name: str,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -73,7 +72,7 @@ class ReloadingValue(Generic[_Value]):
         self._value = load()
         self._next_check = now() + CHECK_SECONDS
 
-    def get(self) -> _Value:
+    def get(self) -> Value:
         """Returns what was loaded from the credential files. First reloads them if they have changed on disk, which is
         checked at most once in `CHECK_SECONDS`."""
         if self._now() >= self._next_check:
@@ -264,7 +263,7 @@ def _load_certificates(settings: Settings) -> Certificates | None:
     return _load(TLS_SETTINGS, lambda: Certificates(*paths))
 
 
-def _load(name: str, load: Callable[[], _Value]) -> _Value:
+def _load[Value](name: str, load: Callable[[], Value]) -> Value:
     """Returns the result of `load`. Turns a file error into a SettingError that names the setting `name`."""
     try:
         return load()

@@ -20,7 +20,7 @@ def _clearing_errors(method: Callable[..., Any]) -> Callable[..., Any]:
     def call(socket: ssl.SSLSocket, *arguments: Any, **options: Any) -> Any:
         try:
             return method(socket, *arguments, **options)
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        except ssl.SSLWantReadError, ssl.SSLWantWriteError:
             raise
         except OSError:
             # `ssl` has no function that clears the queue, but creating a connection object does.

@@ -8,7 +8,7 @@ import binascii
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 from gossip.clock import MICROS, UnixMicros
@@ -35,7 +35,7 @@ class Certificate(NamedTuple):
         """Returns the time at which this fraction of the certificate's lifetime has passed."""
         return self.not_before + round(fraction * (self.not_after - self.not_before))
 
-    def is_issued_by(self, authority: "Certificate") -> bool:
+    def is_issued_by(self, authority: Certificate) -> bool:
         """Returns whether the certificate names `authority` as its issuer. It doesn't check the signature."""
         if self.issuer_key_id and authority.key_id:  # an old and a new CA often have the same name
             return self.issuer_key_id == authority.key_id
@@ -86,7 +86,7 @@ def _parse_time(tag: int, text: bytes) -> UnixMicros:
     if tag == _UTC_TIME:  # its years have two digits, and reach from 1950 to 2049
         text = (b"19" if text >= b"50" else b"20") + text
     month, day, hour, minute, second = (int(text[start : start + 2]) for start in range(4, 14, 2))
-    return int(datetime(int(text[:4]), month, day, hour, minute, second, tzinfo=timezone.utc).timestamp()) * MICROS
+    return int(datetime(int(text[:4]), month, day, hour, minute, second, tzinfo=UTC).timestamp()) * MICROS
 
 
 def _elements(der: bytes) -> Iterator[tuple[int, bytes]]:

@@ -61,7 +61,7 @@ def read_folder(path: str, prefix: str, max_bytes: int, max_value_bytes: int) ->
         version = folder_version(path)
         try:
             seeds = _read_once(path, prefix, max_bytes, max_value_bytes)
-        except (InvalidInput, OSError):
+        except InvalidInput, OSError:
             if folder_version(path) == version:
                 raise
         else:

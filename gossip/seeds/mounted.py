@@ -25,7 +25,7 @@ MAX_REREAD_BYTES = 2 * 2**20
 
 _TOO_LARGE = "the changed SEED_FILE has over 2 MiB, so only a pod that starts with it applies it: restart the pods"
 
-Seed = Entry | Item
+type Seed = Entry | Item
 
 log = logging.getLogger("gossipcar.node")
 

@@ -38,7 +38,7 @@ HUNG_SECONDS = 90
 
 MAX_ANCESTORS = 16
 
-Digests = frozenset[str]
+type Digests = frozenset[str]
 
 
 class Receipt(NamedTuple):
@@ -66,7 +66,7 @@ class Receipt(NamedTuple):
         later = self.ancestors[: self.ancestors.index(content.digest)] if content.digest in self.ancestors else ()
         return frozenset((self.digest, *later))
 
-    def replaced_by(self, content: Content, now: UnixMicros, pod: str) -> "Receipt":
+    def replaced_by(self, content: Content, now: UnixMicros, pod: str) -> Receipt:
         """Returns the receipt for another file, which `pod` applies now."""
         lineage = (self.digest, *self.ancestors)
         ancestors = lineage[lineage.index(content.digest) + 1 :] if content.digest in lineage else lineage

@@ -40,9 +40,9 @@ _INHERITED_BYTES = len(encode_shadowed_expiry(1))
 _KEY_STATE_BYTES = 400
 """About the memory that a draft takes for the state of a key."""
 
-_Item = tuple[bytes | None, bytes]
+type _Item = tuple[bytes | None, bytes]
 """A value and the attributes that clients control. The value None is a delete."""
-_ChangeAttributes = Callable[[Entry], bytes]
+type _ChangeAttributes = Callable[[Entry], bytes]
 
 
 class _Increment(NamedTuple):

@@ -1,10 +1,6 @@
 """The exceptions with which the store refuses a client's write."""
 
 from collections.abc import Mapping
-from typing import TypeVar
-
-T = TypeVar("T")
-E = TypeVar("E", bound=Exception)
 
 
 class WriteRefused(Exception):
@@ -35,7 +31,7 @@ class ConditionFailed(WriteRefused):
     """A conditional write was refused, because its condition does not hold for the key's current value."""
 
 
-def detached(error: E) -> E:
+def detached[E: Exception](error: E) -> E:
     """Returns an error without its traceback and its context, so that it can be kept as a command's outcome.
 
     Their frames refer to the outcome, a reference cycle, and hold the command's values.
@@ -44,7 +40,7 @@ def detached(error: E) -> E:
     return error
 
 
-def row_for(error: WriteRefused, table: Mapping[type[WriteRefused], T]) -> T:
+def row_for[T](error: WriteRefused, table: Mapping[type[WriteRefused], T]) -> T:
     """Returns the row of a protocol's table for the error's class, or else for its nearest base class.
 
     No table has a row for WriteRefused itself, so a new kind of refusal needs one in each (`test_refusal_tables.py`).

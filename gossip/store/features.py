@@ -12,6 +12,7 @@ Invariants:
 """
 
 from collections.abc import Callable
+from typing import override
 
 from gossip.clock import UnixMicros
 from gossip.observability.metrics import ReplicationLag
@@ -48,7 +49,7 @@ from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.restart_guard import RestartGuard
 from gossip.store.table import LOCK_BATCH_SIZE, Table
 
-ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
+type ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
 """A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
 
 _MAX_FREEING_ATTRIBUTES_BYTES = MAX_TYPE_BYTES + 100
@@ -104,10 +105,12 @@ class FeatureHooks(Hooks):
 
     # The table
 
+    @override
     def before_write(self, key: bytes) -> None:
         self._clock_repair.repair_key(key)
         self._evictor.remove_if_flushed(key)
 
+    @override
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         # The attributes are decoded once for all features, because each write runs this at each node.
         old_expiry = old_use = new_expiry = new_use = 0
@@ -148,15 +151,18 @@ class FeatureHooks(Hooks):
             return key in self._counter_keys  # a counter needs no entry of its own
         return key[0] != INTERNAL or not self._counters.is_blindly_deleted(key, value)
 
+    @override
     def after_change(self) -> None:
         self._gc_freezer.freeze_if_due()
         self._evictor.enforce_limits()
         self._changes.notify()
         self._extension.after_change()
 
+    @override
     def is_hidden(self, entry: Entry) -> bool:
         return self._evictor.is_flushed(entry)
 
+    @override
     def before_walk(self, subtree: int) -> None:
         if subtree == ROOT:
             self._maintenance.refresh()
@@ -165,6 +171,7 @@ class FeatureHooks(Hooks):
 
     # The merge
 
+    @override
     def arrange(self, items: Items) -> tuple[Items, list[Items]]:
         return _split_anchored(sorted(items, key=self._merge_order))
 
@@ -179,11 +186,13 @@ class FeatureHooks(Hooks):
             return 0
         return -1 if self._tombstones.is_watermark_key(key) else 1
 
+    @override
     def before_batch(self, items: Items, changed: list[bytes]) -> None:
         # A peer's entry may start a new time window for a rate limit, and the buffered hits belong to the old window.
         self._counters.flush()
         self._blind_deletes.screen(items, changed)
 
+    @override
     def prepare(self, key: bytes, entry: Entry, now: UnixMicros, changed: list[bytes]) -> Entry | None:
         table, is_internal = self._table, key[0] == INTERNAL
         if table.running_passes:
@@ -219,6 +228,7 @@ class FeatureHooks(Hooks):
             return False
         return self._tombstones.is_purged_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
 
+    @override
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
         if entry.attributes != old.attributes and _records_shadowed_expiry(key, old):
             attributes = inherit_expiry(old.attributes, entry, last_expiry(entry))
@@ -226,6 +236,7 @@ class FeatureHooks(Hooks):
                 self._table.set(key, old._replace(attributes=attributes))
                 changed.append(key)
 
+    @override
     def on_win(
         self, key: bytes, entry: Entry, old: Entry | None, changed: list[bytes]
     ) -> tuple[Entry | None, UnixMicros]:
@@ -246,6 +257,7 @@ class FeatureHooks(Hooks):
             return False
         return _records_shadowed_expiry(key, entry)
 
+    @override
     def is_accepted_when_full(self, key: bytes, entry: Entry) -> bool:
         # A TTL change, a delete, a shorter value, and a counter's anchor or fold free room or let it be freed, although
         # their attributes may take more bytes.
@@ -259,6 +271,7 @@ class FeatureHooks(Hooks):
         is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None
         return is_tombstone_or_integer and key in self._counter_keys
 
+    @override
     def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
         # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Seeds, and
         # the entries that the bootstrap copies, are older than this node.
@@ -273,11 +286,13 @@ class FeatureHooks(Hooks):
 
     # The diff
 
+    @override
     def is_pushed(self, key: bytes, entry: Entry) -> bool:
         # A peer supersedes the shards itself when the write arrives. If a shard's tombstone arrived before that write,
         # the peer would show the old total without one shard.
         return not is_superseded_shard(key, entry)
 
+    @override
     def bundle(self, key: bytes, entry: Entry) -> Items | None:
         if not may_be_anchor(entry):
             return None

@@ -7,7 +7,7 @@ TTLs, eviction, counters, blind deletes, listings and watchers.
 from gossip.clock import UnixMicros
 from gossip.store.entries.entry import Entry
 
-Items = list[tuple[bytes, Entry]]
+type Items = list[tuple[bytes, Entry]]
 """(key, entry) pairs."""
 
 

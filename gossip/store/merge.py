@@ -74,7 +74,7 @@ class MergeResult:
         for reason, count in self.refused.items():
             yield refusal_kind(reason), self.details[reason], count
 
-    def __iadd__(self, other: "MergeResult") -> "MergeResult":
+    def __iadd__(self, other: MergeResult) -> MergeResult:
         self.applied += other.applied
         self.ignored += other.ignored
         self.changed += other.changed

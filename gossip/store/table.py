@@ -22,7 +22,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress, islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from zlib import crc32
 
 from gossip.clock import MICROS, HybridClock, UnixMicros
@@ -41,8 +41,6 @@ from gossip.store.merkle import (
 )
 from gossip.store.outbox import Outbox
 from gossip.store.recent import RecentKeys
-
-T = TypeVar("T")
 
 LOCK_BATCH_SIZE = 100
 """Entries that a long job, such as expiry or a merge, handles per acquisition of the store's lock. That takes about 0.5
@@ -82,7 +80,7 @@ MAX_PACKED_VALUE_BYTES = 512
 """Size of the largest value whose entry is packed. Packing saves about 170 bytes, the overhead of the entry's five
 objects, but each read then copies the value."""
 
-_Stored = bytes | Entry
+type _Stored = bytes | Entry
 """An entry as a leaf holds it. The packed form is a format byte, the stamp, the origin, the attributes and the value.
 The format byte is the length of the attributes, plus `_TOMBSTONE` for a tombstone."""
 
@@ -365,7 +363,9 @@ class Table:
             for key in keys:
                 self.hooks.before_write(key)
 
-    def in_batches(self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = LOCK_BATCH_SIZE) -> None:
+    def in_batches[T](
+        self, items: Iterable[T], handle: Callable[[list[T]], object], size: int = LOCK_BATCH_SIZE
+    ) -> None:
         """Calls `handle` with up to `size` items at a time.
 
         Takes the lock for each batch, and releases it in between.

@@ -16,7 +16,7 @@ MAX_TRACKED_BYTES = 8 * 2**20
 _KEY_OVERHEAD = 250
 """Estimated bytes of memory that a tracked key takes besides its length."""
 
-Write = tuple[UnixMicros, int]
+type Write = tuple[UnixMicros, int]
 """The timestamp and the origin of a write or delete."""
 
 

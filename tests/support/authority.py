@@ -1,6 +1,6 @@
 """A certificate authority for tests of TLS between peers."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import trustme
@@ -26,7 +26,7 @@ class Authority:
 
         Returns the paths of certificate and key.
         """
-        end = datetime.now(timezone.utc) + timedelta(days=days)
+        end = datetime.now(UTC) + timedelta(days=days)
         issued = self._authority.issue_cert("gossipcar", not_before=end - timedelta(days=30), not_after=end)
         paths = self.path(f"{name}.crt"), self.path(f"{name}.key")
         for path, pem in zip(paths, (issued.cert_chain_pems[0], issued.private_key_pem), strict=True):

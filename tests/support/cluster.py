@@ -113,7 +113,7 @@ class BackgroundWrites:
             assert node.put(f"{self._prefix}-{self.count}", b"value") == 201
             self.count += 1
 
-    def __enter__(self) -> "BackgroundWrites":
+    def __enter__(self) -> BackgroundWrites:
         self._thread.start()
         return self
 

@@ -36,7 +36,7 @@ class Deployment(ExitStack):
         self._ports = [free_ports(2) for _ in range(3)]
         """The client port and the Redis port of each node."""
 
-    def __enter__(self) -> "Deployment":
+    def __enter__(self) -> Deployment:
         try:
             folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
             self._secret = folder / "secret"

@@ -89,7 +89,7 @@ class Dnsmasq:
         self.python_flags = "-c", _RUN_WITH_DNS_SERVER.format(port=self.port)
         """The `python_flags` with which a `RunningNode` queries only this dnsmasq."""
 
-    def __enter__(self) -> "Dnsmasq":
+    def __enter__(self) -> Dnsmasq:
         return self
 
     def __exit__(
@@ -162,7 +162,7 @@ class ErrorServer:
         self._done = threading.Event()
         self._thread = threading.Thread(target=self._serve, daemon=True)
 
-    def __enter__(self) -> "ErrorServer":
+    def __enter__(self) -> ErrorServer:
         self._thread.start()
         return self
 

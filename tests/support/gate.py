@@ -19,7 +19,7 @@ class Gate:
         self._is_open.set()
         self._acceptors: list[Acceptor] = []
 
-    def __enter__(self) -> "Gate":
+    def __enter__(self) -> Gate:
         return self
 
     def __exit__(self, *error: object) -> None:

@@ -35,7 +35,7 @@ class Stopwatch:
         self.seconds = 0.0
         self._end = threading.Event()
 
-    def __enter__(self) -> "Stopwatch":
+    def __enter__(self) -> Stopwatch:
         threading.Thread(target=self._tick, daemon=True).start()
         return self
 

@@ -96,7 +96,7 @@ class RunningNode:
         assert match, line
         return int(match[2])
 
-    def __enter__(self) -> "RunningNode":
+    def __enter__(self) -> RunningNode:
         return self
 
     def __exit__(

@@ -32,7 +32,7 @@ class Watcher:
         self.response = requests.get(f"{url}/watch{query}", stream=True, timeout=TIMEOUT, headers=headers)
         self._lines = self.response.iter_lines(chunk_size=None)
 
-    def __enter__(self) -> "Watcher":
+    def __enter__(self) -> Watcher:
         return self
 
     def __exit__(

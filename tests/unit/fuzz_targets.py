@@ -4,7 +4,7 @@ import random
 import re
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
@@ -26,8 +26,6 @@ from tests.unit.frontends.connection.command_port import serve_on_this_thread
 from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.serving import Redis
 
-T = TypeVar("T")
-
 _CHANGING = re.compile(rb"STAT (?:uptime|rusage_\w+|threads) \S+")
 """Statistics of the process, which are different each time."""
 
@@ -46,7 +44,7 @@ def decode_message(data: bytes) -> None:
         pass
     try:
         message = codec.decode(data)
-    except (codec.MalformedMessage, codec.UnknownVersion):
+    except codec.MalformedMessage, codec.UnknownVersion:
         return
     assert codec.decode(codec.encode(message)) == message
     assert all(key and key.decode() for key, _ in message.entries)
@@ -76,7 +74,7 @@ def _results(data: bytes, segment_size: int) -> list[object]:
         return [*results, type(end)]
 
 
-def _try(function: Callable[[T], object], argument: T) -> object:
+def _try[T](function: Callable[[T], object], argument: T) -> object:
     """Return the result, or the status of the refusal."""
     try:
         return function(argument)

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from gossip.cli import DONE, FAILED, fail, write_line
 from gossip.cli.client_commands import NewParser, duration
@@ -136,19 +136,24 @@ class Screen(Lines):
         self._help: Sequence[str] = ()
         """The help, while it takes the place of the messages, which would otherwise push it off the screen."""
 
+    @override
     def introduce(self, nodes: Sequence[DemoNode]) -> None:
         self._introduction = _introduction(nodes)
         self._drawn = False  # the introduction moves the prompt down
 
+    @override
     def show_help(self, lines: Sequence[str]) -> None:
         self._help = lines
 
+    @override
     def hide_help(self) -> None:
         self._help = ()
 
+    @override
     def say(self, message: str) -> None:
         self._messages.append(message)
 
+    @override
     def draw(self, rows: Sequence[Row], typed: bool) -> None:
         messages = self._help or self._messages
         blank = [""] * (_MAX_MESSAGES - len(messages))
@@ -271,6 +276,7 @@ class Write:
             return _milliseconds(self._seconds[node.number])
         return "not yet" if node in self.missing_at else "-"
 
+    @override
     def __str__(self) -> str:
         write = f"write {self.number} at node {self.node.number}"
         if self.missing_at:

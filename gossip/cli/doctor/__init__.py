@@ -4,7 +4,7 @@ It imports the node's modules, but starts no node.
 """
 
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 OK, WARNING, WRONG = "ok", "warning", "wrong"
 
@@ -16,6 +16,7 @@ class Finding(NamedTuple):
     subject: str
     text: str
 
+    @override
     def __str__(self) -> str:
         """Returns one line of the doctor's report, with unprintable characters replaced, as it may quote a peer."""
         line = f"{self.level:<7}  {self.subject}: {self.text}".replace("\n", " ")

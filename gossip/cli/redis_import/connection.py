@@ -11,9 +11,9 @@ from gossip.cli.redis_import import SourceError, SourceNotReachable
 from gossip.cli.redis_import.url import AUTH_VARIABLE, RedisUrl, Tls
 from gossip.security.tls_context import new_context
 
-Command = Sequence[bytes | str | int]
+type Command = Sequence[bytes | str | int]
 
-Reply = Any
+type Reply = Any
 """A reply: bytes, an int, None, an ErrorReply, a list of replies, or TOO_LONG."""
 
 TOO_LONG = object()
@@ -231,7 +231,7 @@ def _tls_context(tls: Tls) -> ssl.SSLContext:
 def _explaining_file(option: str, content: str) -> Iterator[None]:
     try:
         yield
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise WrongUsage(f"the URL's {option} must name a file with {content}, in PEM format") from None
     except OSError as error:
         raise WrongUsage(f"the URL's {option}: {error.strerror}; name a file that this container can read") from None

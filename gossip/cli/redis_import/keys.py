@@ -1,7 +1,7 @@
 """The source's keys, and the rule for which of them the map can take. `import` and `import --check` share the rule."""
 
 from enum import Enum
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.keyspace.keys import InvalidKey, KeyProblem, check_key
@@ -42,6 +42,7 @@ class Key(NamedTuple):
         """The size of a string. For a collection, a lower bound for its size in the map; `values.py` has the size."""
         return self.length if self.type == STRING.name else EMPTY_COLLECTION_BYTES + 2 * self.length
 
+    @override
     def __str__(self) -> str:
         """Returns the start of the name in quotes, safe for a terminal, and the database unless it is 0."""
         start = self.name[:_SHOWN_NAME_BYTES]

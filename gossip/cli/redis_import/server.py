@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 from gossip.cli import WrongUsage
 from gossip.cli.redis_import import SourceError
@@ -19,8 +18,6 @@ from gossip.cli.redis_import.keys import MEMORY_SAMPLES, Key
 from gossip.cli.redis_import.source_types import SOURCE_TYPES
 from gossip.cli.redis_import.url import AUTH_VARIABLE, NO_CLUSTER, NO_SENTINEL, RedisUrl
 from gossip.store.entries.value_types import STRING
-
-T = TypeVar("T")
 
 SCAN_COUNT = 250
 """Number of keys that one SCAN asks for."""
@@ -49,7 +46,7 @@ class Server:
             self._connection.close()
             raise
 
-    def __enter__(self) -> "Server":
+    def __enter__(self) -> Server:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -107,7 +104,7 @@ class Server:
         if error.code not in _COMMAND_ERRORS or "max number of clients" in error.text:
             raise SourceError(f"{address} can't be read now: {error.text}")
 
-    def expect(self, kind: type[T], reply: Reply, command: str) -> T:
+    def expect[T](self, kind: type[T], reply: Reply, command: str) -> T:
         """Returns the reply to a command that must succeed. Raises SourceError unless the reply is of this kind."""
         if isinstance(reply, kind):
             return reply

@@ -29,7 +29,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from gossip.frontends.connection.flow_control import FlowControl
 from gossip.frontends.connection.input import Input, NoCommand
@@ -37,10 +37,10 @@ from gossip.frontends.connection.input_share import InputShare
 from gossip.frontends.connection.login import Login
 from gossip.frontends.connection.memory import Account
 from gossip.frontends.connection.output import Output
-from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
+from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
 from gossip.frontends.connection.polled import TURN_SECONDS, Host, PolledConnection
 from gossip.frontends.connection.port import Port
-from gossip.frontends.connection.protocol import CommandProtocol, Reply
+from gossip.frontends.connection.protocol import CommandProtocol
 from gossip.frontends.connection.replies import Call, Replies
 from gossip.frontends.connection.shedding import Shedding
 from gossip.frontends.connection.states import (
@@ -68,7 +68,7 @@ from gossip.store.errors import WriteRefused
 log = logging.getLogger("gossipcar.serving")
 
 
-class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
+class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Request, Reply]):
     """The protocol-independent half of a Redis or memcached connection."""
 
     def __init__(
@@ -103,6 +103,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
 
     # Read, run, reply. The server then calls `flush`, which sends the queued replies.
 
+    @override
     def serve_ready(self) -> None:
         if self._states.commands is IDLE:
             if packet := self._input.read(RECEIVE_BYTES):
@@ -143,7 +144,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
             reply = run(*args)
         except WriteRefused as error:
             reply = self._refusal(error)
-        except (NeedsThread, OSError):  # with OSError, the client has disconnected during a long reply
+        except NeedsThread, OSError:  # with OSError, the client has disconnected during a long reply
             raise
         except Exception:
             log.exception("command failed")
@@ -285,6 +286,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
 
     # What the server calls besides `serve_ready`
 
+    @override
     def flush(self) -> bool:
         states, output, flow = self._states, self._output, self._flow
         if states.commands is IDLE:  # a command has taken the fast path, and only its reply is left to send
@@ -321,6 +323,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
             if self.has_work:
                 self.server.notify(self)
 
+    @override
     def serve_blocking(self) -> bool:
         self._states.on_thread(Event.HAND_OVER)
         self._replies.count_in(self.server.requests.of_this_thread)
@@ -342,15 +345,18 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
             self._states.on_thread(Event.HAND_BACK)
 
     @property
+    @override
     def is_busy(self) -> bool:
         return self._input.parser.is_within_command or bool(self._replies.held or self._pipeline.unanswered)
 
     @property
+    @override
     def is_timed_out(self) -> bool:
         now = time.monotonic()
         return not self.lingering and (0 < self._input.command_deadline <= now or 0 < self._flow.stall_deadline <= now)
 
     @property
+    @override
     def has_work(self) -> bool:
         if self._replies.held and self._replies.acks.can_finish:
             return True
@@ -360,6 +366,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
         return has_commands and self._states.commands is not CLOSING and self._flow.may_run()
 
     @property
+    @override
     def has_pending_replies(self) -> bool:
         return bool(self._pipeline.unanswered) or super().has_pending_replies
 
@@ -388,6 +395,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
             chunks, status = self._encode(self._error(error.status, str(error)))
             self._replies.add(chunks, self._call, status)
 
+    @override
     def _send_overloaded(self, message: str) -> None:
         self._states.on_commands(Event.END)
         self._output.add(self._encode(self._error(503, message))[0])
@@ -399,6 +407,7 @@ class CommandConnection(PolledConnection, CommandProtocol[Request, Reply]):
         self._output.discard()
         self.server.notify(self)
 
+    @override
     def on_close(self) -> None:
         self._account.close()
         self._account.release_share()

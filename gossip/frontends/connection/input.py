@@ -5,12 +5,11 @@ Invariant: a command is parsed once, however often it has to wait.
 
 import socket
 import time
-from typing import Generic
 
 from gossip.clock import MonotonicSeconds
 from gossip.frontends.connection.input_share import InputShare
 from gossip.frontends.connection.memory import Account
-from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Request
+from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
 from gossip.frontends.connection.states import EMPTY, HAS_COMMANDS, Event, States
 from gossip.net.errors import ClientGone
 
@@ -18,7 +17,7 @@ NoCommand = NeedsMemory | ProtocolError | ForeignProtocol
 """The parser's other results: the next command needs a share of memory before it is read, or the input is invalid."""
 
 
-class Input(Generic[Request]):
+class Input[Request]:
     """A connection's received commands that have not run yet. Not thread-safe."""
 
     def __init__(

@@ -3,7 +3,7 @@
 import hmac
 from collections.abc import Callable
 
-Tokens = Callable[[], tuple[bytes, ...]]
+type Tokens = Callable[[], tuple[bytes, ...]]
 """Returns the client tokens that are currently valid. An empty tuple means that authentication is off."""
 
 

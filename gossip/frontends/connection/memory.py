@@ -104,12 +104,12 @@ class ClientMemory:
         if readers and size > self._free_for_shares():
             self.evict(self._largest_stalled() or max(readers, key=lambda each: each.size))
 
-    def _largest_stalled(self) -> "Account | None":
+    def _largest_stalled(self) -> Account | None:
         with self.lock:
             stalled = [each for each in self.accounts if each.size > SMALL_BODY_BYTES and each.is_stalled]
         return max(stalled, key=lambda each: each.size, default=None)
 
-    def evict_larger(self, account: "Account", needed: int, limit: int) -> bool:
+    def evict_larger(self, account: Account, needed: int, limit: int) -> bool:
         """Disconnects the clients that hold the most memory, to make room for the client of `account`.
 
         Stops once `needed` more bytes keep the total of all clients within `limit` bytes. Only other clients that
@@ -127,7 +127,7 @@ class ClientMemory:
             self.evict(largest)
         return True
 
-    def evict(self, account: "Account") -> None:
+    def evict(self, account: Account) -> None:
         """Disconnects the client of an account for holding too much memory, and logs and counts the eviction."""
         size = account.size
         if account.close():

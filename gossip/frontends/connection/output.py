@@ -8,7 +8,6 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeAlias, TypeVar
 
 from gossip.frontends.connection.memory import Account
 from gossip.net.chunks import join_small
@@ -37,11 +36,10 @@ class Deferred:
         return self._length
 
 
-Chunk: TypeAlias = bytes | Deferred
-C = TypeVar("C", bound=Chunk)
+type Chunk = bytes | Deferred
 
 
-def coalesce(chunks: Iterable[C]) -> list[C | bytes]:
+def coalesce[C: Chunk](chunks: Iterable[C]) -> list[C | bytes]:
     """Returns a reply's chunks, with the adjacent ones below `SHARED_BYTES` joined."""
     return [*join_small(chunks, SHARED_BYTES)]
 

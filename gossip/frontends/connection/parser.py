@@ -9,12 +9,9 @@ A protocol writes its grammar as a generator, which yields None whenever it need
 import io
 from abc import ABC, abstractmethod
 from collections.abc import Generator
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
-Request = TypeVar("Request")
-T = TypeVar("T")
-
-Reading = Generator[None, None, T]
+type Reading[T] = Generator[None, None, T]
 """A parsing step for `yield from`: a generator that yields None while it needs more bytes, and returns its result."""
 
 
@@ -43,7 +40,7 @@ class NeedsMemory(NamedTuple):
     bytes: int
 
 
-class Parser(ABC, Generic[Request]):
+class Parser[Request](ABC):
     """Turns the bytes of one connection into requests."""
 
     def __init__(self) -> None:
@@ -64,7 +61,7 @@ class Parser(ABC, Generic[Request]):
         """
 
     @abstractmethod
-    def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
+    def _parse(self) -> Generator[Request | NeedsMemory | None]:
         """Yields each request of the connection, and None whenever more bytes are needed. Never returns."""
 
     def feed(self, received: bytes) -> None:

@@ -22,10 +22,10 @@ class Host(Protocol):
     memory_budgets: MemoryBudgets
     stopping: bool
 
-    def notify(self, connection: "PolledConnection") -> None:
+    def notify(self, connection: PolledConnection) -> None:
         """Schedules a connection on the event loop even though its socket has no new input. Thread-safe."""
 
-    def update_events(self, connection: "PolledConnection") -> None:
+    def update_events(self, connection: PolledConnection) -> None:
         """Makes the poller follow the connection's current `waits_to_read` and `waits_to_write`. Event loop only."""
 
     def wake_at(self, deadline: float) -> None:

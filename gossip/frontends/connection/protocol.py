@@ -2,23 +2,19 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Generic, TypeVar
 
 from gossip.frontends.connection.output import Chunk
-from gossip.frontends.connection.parser import Request
 from gossip.keyspace.pending import Pending
 from gossip.store.errors import WriteRefused
 
-Reply = TypeVar("Reply")
-
-FastCommand = tuple[str, Callable[..., Reply | Pending[Reply]], Sequence[object], bytes]
+type FastCommand[Reply] = tuple[str, Callable[..., Reply | Pending[Reply]], Sequence[object], bytes]
 """A command for the fast path: its label for metrics, its handler, the handler's arguments, and its key."""
 
 NO_MAJORITY = "the write is stored in this pod, but a majority of the pods has not acknowledged it; it may be lost"
 BACKLOG = "not run, because too many replies are waiting; read them while you send, or send shorter pipelines"
 
 
-class CommandProtocol(ABC, Generic[Request, Reply]):
+class CommandProtocol[Request, Reply](ABC):
     """The hooks that a subclass of `CommandConnection` implements."""
 
     disconnected: str

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from gossip.frontends.connection.polled import PolledConnection
 from gossip.frontends.connection.poller import Poller
@@ -23,7 +23,7 @@ from gossip.net.wake_ups import defer_wake_ups, send_wake_ups
 from gossip.observability.metrics import OTHER_METHOD
 from gossip.threads import THREAD_STOP_SECONDS, join
 
-ConnectionClass = Callable[[socket.socket, Any, Any], PolledConnection]
+type ConnectionClass = Callable[[socket.socket, Any, Any], PolledConnection]
 """Makes a connection from a client's socket, its address, and the server."""
 
 log = logging.getLogger("gossipcar.serving")
@@ -42,6 +42,7 @@ class CommandServer(Listener):
         self._poller = poller = Poller(self.socket)
         self.notify, self.update_events, self.wake_at = poller.notify, poller.update, poller.wake_at
 
+    @override
     def stop(self) -> None:
         self.stopping = True
         self._poller.wake()
@@ -53,6 +54,7 @@ class CommandServer(Listener):
                 client.shutdown(socket.SHUT_RD)
 
     @blocking_allowed(False)
+    @override
     def serve_forever(self, poll_interval: float = SWEEP_SECONDS) -> None:
         """Runs the event loop until `stop` is called, sweeping for timeouts every `poll_interval` seconds."""
         next_sweep = 0.0

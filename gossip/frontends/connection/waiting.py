@@ -23,7 +23,7 @@ from gossip.keyspace.pipeline import Pipeline
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import ClientGone, NeedsThread
 
-Step = Callable[[], None]
+type Step = Callable[[], None]
 
 log = logging.getLogger("gossipcar.serving")
 

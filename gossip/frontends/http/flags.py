@@ -8,7 +8,7 @@ import hashlib
 import json
 import threading
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
@@ -167,6 +167,7 @@ def _evaluate_all(flags: tuple[tuple[bytes, Entry], ...]) -> _Evaluation:
 class _FlagWatcher(Watcher):
     """An event stream that tells an OpenFeature client to fetch the feature flags again whenever they change."""
 
+    @override
     def next_chunk(self, now: float) -> bytes:
         chunk = super().next_chunk(now)
         # In server-sent events, a leading colon marks a keep-alive comment, which is passed on to the client as it is.

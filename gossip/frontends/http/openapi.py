@@ -25,7 +25,7 @@ from gossip.net.http.response import OCTET_STREAM, TEXT
 from gossip.parsing.spelling import enumeration
 from gossip.store.entries.value_types import COLLECTION_TYPES
 
-Query = list[Spec]
+type Query = list[Spec]
 """The OpenAPI form of a route's query parameters."""
 
 EVENTS = "text/event-stream"

@@ -18,7 +18,7 @@ from gossip.store.counters.rate_limits import MAX_WINDOW_SECONDS
 from gossip.store.entries.entry import MAX_KEY_BYTES, MAX_TTL_SECONDS
 from gossip.sync.push.wait_setting import WaitSetting
 
-Spec = dict[str, Any]
+type Spec = dict[str, Any]
 """A JSON object within the OpenAPI document, such as a schema, a parameter or an operation."""
 
 DEFAULT_LIMIT, _MAX_LIMIT = 1_000, 10_000

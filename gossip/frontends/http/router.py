@@ -50,7 +50,7 @@ class Route(NamedTuple):
     gets_status: bool = False
     """Whether a handler of the client port gets the `NodeStatus`, instead of the `ApiServices`."""
 
-    def bind(self, parts: object) -> tuple["Route", Endpoint]:
+    def bind(self, parts: object) -> tuple[Route, Endpoint]:
         """Returns the route with an endpoint whose handler gets these `parts` of the node, and no others."""
         limit = self.body(parts) if self.body else NO_BODY
         return self, Endpoint(partial(self.endpoint, parts), limit, self.streams)

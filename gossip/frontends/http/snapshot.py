@@ -58,7 +58,7 @@ class Snapshot:
         self._events.close()
         self._changes.untrack(self._tracker)
 
-    def _all_events(self) -> Generator[bytes, None, None]:
+    def _all_events(self) -> Generator[bytes]:
         """Yields each event, and empty bytes for work without an event, so that a slice can end there."""
         yield self._encoder.encode(None, "reset", {})
         for name, is_prefix in self._filter.ranges():

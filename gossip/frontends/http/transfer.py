@@ -214,7 +214,7 @@ def _parse_record(store: Store, policy_of: PolicyOf, line: bytes) -> _Record:
         fields = _FIELDS.respell(content) if isinstance(content, dict) else {}
     except AmbiguousField as error:
         raise HttpError(422, str(error)) from None
-    except (InvalidInput, ValueError):
+    except InvalidInput, ValueError:
         raise HttpError(422, "this is not a complete record in JSON; repair the line, or export again") from None
     if not isinstance(fields.get("key"), str):
         raise HttpError(422, 'a record is needed, such as {"key": "colour", "value": "blue"}')

@@ -5,6 +5,7 @@
 
 import math
 from collections.abc import Callable
+from typing import override
 
 from gossip.frontends.http.formats.events import EventEncoder
 from gossip.frontends.http.formats.url import all_values, parse_query
@@ -123,6 +124,7 @@ class ValuesWatcher(Watcher):
         self._snapshot: Snapshot | None = None
         self._has_had_slice = False
 
+    @override
     def _next_events(self) -> tuple[bytes, float]:
         if page := self.events.page_after(self.last, self._filter):
             encoded, self.last = page
@@ -148,6 +150,7 @@ class ValuesWatcher(Watcher):
             self._snapshot.close()
             self._snapshot = None
 
+    @override
     def close(self) -> None:
         """Ends the watcher's snapshot and subscription."""
         self._end_snapshot()

@@ -8,7 +8,7 @@
 import math
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from gossip.atomic.errors import AtomicFailed, Unconfirmed
 from gossip.clock import MICROS, UnixMicros
@@ -44,11 +44,9 @@ from gossip.store.store import Store
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.wait_setting import WaitSetting
 
-T = TypeVar("T")
+type _Change = Callable[[Response], Response]
 
-_Change = Callable[[Response], Response]
-
-Finish = Callable[[], Response]
+type Finish = Callable[[], Response]
 """Blocks until the peers have answered a write that has begun, and returns its response."""
 
 ABSENT = text_response(404, "none of the keys asked for is in the map", reasons.headers(reasons.ABSENT))
@@ -163,7 +161,7 @@ class Write:
         self.replica = self._executor.replica_for(self._effect)
         """The local replica, only for reading."""
 
-    def run(
+    def run[T](
         self,
         command: Callable[[Keyspace], T],
         keys: Collection[bytes],
@@ -178,7 +176,7 @@ class Write:
         """
         return self.start(command, keys, respond, traits, after_plain_wait)()
 
-    def start(
+    def start[T](
         self,
         command: Callable[[Keyspace], T],
         keys: Collection[bytes],

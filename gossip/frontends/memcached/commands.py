@@ -85,12 +85,12 @@ def flush(items: Items, command: Command, _: bytes) -> Reply:
     return _OK_REPLY
 
 
-def _constant_reply(*reply: bytes) -> "Handler":
+def _constant_reply(*reply: bytes) -> Handler:
     return lambda *_: reply
 
 
-Predicate = Callable[[Command], bool]
-Handler = Callable[[Items, Command, bytes], Reply | Iterator[bytes]]
+type Predicate = Callable[[Command], bool]
+type Handler = Callable[[Items, Command, bytes], Reply | Iterator[bytes]]
 """Runs a memcached command with the data block that follows its line, and returns the reply. A handler of a long
 listing returns an iterator over the reply's lines instead, without the final END."""
 

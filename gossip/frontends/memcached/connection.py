@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any, NoReturn
+from typing import Any, NoReturn, override
 
 from gossip.atomic.errors import AtomicFailed
 from gossip.frontends.connection.command_connection import CommandConnection
@@ -38,7 +38,7 @@ from gossip.net.limits import COALESCE_BYTES
 from gossip.observability.metrics import OTHER_METHOD
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
 
-_Result = Reply | Iterator[bytes]
+type _Result = Reply | Iterator[bytes]
 """A handler's reply, or the lines of a reply that is streamed."""
 
 _TRAITS = {
@@ -61,6 +61,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         super().__init__(port, parser, login, client, address, server)
         self._items = Items(port.services, self._keyspace, outcomes)
 
+    @override
     def _dispatch(self, request: ParsedCommand) -> Reply | Pending[Reply]:
         line, command, value = request
         call = self._call
@@ -98,6 +99,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
             return self._stream_reply((line,) for line in reply)
         return self._stream_reply(_split_values(reply)) if _is_large(reply) else reply
 
+    @override
     def _may_follow(self, request: ParsedCommand) -> bool:
         line, command, value = request
         if not line.spec or line.batches or isinstance(command, CommandError) or value is None:
@@ -138,6 +140,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
             self._items.discard(command.key)
         raise CommandError(TOO_LARGE)
 
+    @override
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if (get := match_get(packet)) and get.end() == len(packet):
             key = get[1]
@@ -216,6 +219,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
             raise CommandError(b"CLIENT_ERROR authentication failure")
         return STORED_REPLY
 
+    @override
     def _refusal(self, error: WriteRefused) -> Reply:
         if isinstance(error, StoreFull):
             self._port.count_refused_write()
@@ -228,15 +232,19 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
             self._port.report_refusal(self._call.label, reply.decode())
         return (reply, b"\r\n")
 
+    @override
     def _shed(self, request: ParsedCommand) -> bool:
         return not request.line.is_noreply
 
+    @override
     def _error(self, status: int, message: str) -> Reply:
         return (f"SERVER_ERROR {message}\r\n".encode(),)
 
+    @override
     def _encoded_error(self, line: bytes) -> Reply:
         return (line,)
 
+    @override
     def _encode(self, reply: Reply) -> tuple[Sequence[bytes], int]:
         first = reply[0] if reply else b""
         status = 200

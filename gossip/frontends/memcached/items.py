@@ -85,9 +85,9 @@ _MAX_NUMBER = 2**64 - 1
 _MAX_CAS_ID = 2**63 - 1
 """CAS IDs have only 63 bits, because some clients parse them as signed 64-bit integers."""
 
-Reply = Sequence[bytes]
+type Reply = Sequence[bytes]
 """An encoded memcached reply, as chunks of bytes."""
-Found = list[tuple[bytes, Entry]]
+type Found = list[tuple[bytes, Entry]]
 """The hits of a read: (key, entry) for each requested key that has a value."""
 
 _OUTCOMES = [f"{name}_{end}" for name in ("cas", "delete", "incr", "decr", "touch") for end in ("hits", "misses")]
@@ -133,7 +133,7 @@ class Items:
         self._count_hits = services.metrics.cache_hits.add
         self.count_miss = services.metrics.cache_misses.add
 
-    def on(self, keyspace: Keyspace) -> "Items":
+    def on(self, keyspace: Keyspace) -> Items:
         """Returns the same client's view of another keyspace, such as the draft of an atomic command."""
         return self if keyspace is self._keyspace else Items(self.services, keyspace, self.outcomes)
 

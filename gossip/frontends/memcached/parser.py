@@ -13,7 +13,7 @@ Invariants:
 import re
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from gossip.frontends.connection.cross_protocol import USE_OTHER_PORT, is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError
@@ -70,7 +70,7 @@ class Line(NamedTuple):
     """Whether the line ends with `noreply`, so that no reply must be sent, not even an error."""
     names_internal_key: bool = False
     """Whether a key begins with a zero byte, which marks an internal key."""
-    batches: Callable[[], Iterator["Line"]] | None = None
+    batches: Callable[[], Iterator[Line]] | None = None
     """For a read of many keys, splits it into shorter commands, such as `get <some of the keys>`; otherwise None. One
     invalid key fails the whole read."""
 
@@ -189,7 +189,8 @@ class MemcachedParser(Parser[ParsedCommand]):
         self._max_value_bytes = max_value_bytes
         self._is_authenticated = is_authenticated
 
-    def _parse(self) -> Generator[ParsedCommand | NeedsMemory | None, None, None]:
+    @override
+    def _parse(self) -> Generator[ParsedCommand | NeedsMemory | None]:
         while True:
             while not self._begin_command():
                 yield None
@@ -210,7 +211,7 @@ class MemcachedParser(Parser[ParsedCommand]):
             return ParsedCommand(_SET_LINE, Command(b"set", (key,), flags=flags, exptime=exptime), value)
         return None
 
-    def _read_request(self) -> Generator[ParsedCommand | NeedsMemory | None, None, None]:
+    def _read_request(self) -> Generator[ParsedCommand | NeedsMemory | None]:
         """Parses and yields one request. A refused write is yielded before its data block, which is then discarded."""
         line = _split((yield from self._read_command_line()))
         command = _parse_line(line)

@@ -7,7 +7,7 @@ Invariant: the shortcut makes no checks of its own. It calls `answer_small`, and
 whose head a proxy has rewritten.
 """
 
-from typing import Any
+from typing import Any, override
 
 from gossip.frontends.peer.exchange import PeerServices, answer_small
 from gossip.net.http.handler import RequestHandler
@@ -25,6 +25,7 @@ class PeerHandler(RequestHandler):
         self._services = services.for_sender(connection.reader)
         super().__init__(connection, address, server)
 
+    @override
     def serve(self) -> None:
         if self.request.is_ending or not self._serve_usual_message():
             super().serve()

@@ -8,7 +8,7 @@ import itertools
 import socket
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from gossip.config.settings import Settings
 from gossip.frontends.connection.command_connection import CommandConnection
@@ -92,6 +92,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
 
     # Dispatching
 
+    @override
     def _dispatch(self, request: Request) -> Reply | Pending[Reply]:
         if isinstance(request, OversizedCommand) and self._login.is_valid():
             discard_outdated(self._transactions.database, self._executor, request)
@@ -106,6 +107,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             return _TRANSACTION_COMMANDS[command.label](self._transactions, *args)
         return _CONNECTION_COMMANDS[command.label](self, *args)
 
+    @override
     def _may_follow(self, request: Request) -> bool:
         command = None if isinstance(request, OversizedCommand) else COMMANDS.get(request[0].upper())
         if command is None:
@@ -113,6 +115,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
         is_queued = bool(self._transactions.open) and command.in_transaction is not InTransaction.RUNS
         return is_queued or command.is_on_database or command.label in _MAY_FOLLOW
 
+    @override
     def _match_fast_path(self, packet: bytes) -> FastCommand[Reply] | None:
         if self._transactions.open or self._subscriber.subscriptions or len(packet) > self._keyspace.max_value_bytes:
             return None
@@ -174,6 +177,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             return CommandError(f"ERR unknown command '{shown}', because {UNSUPPORTED[name]}", is_reported=True)
         return Unsupported(UNSUPPORTED[name])
 
+    @override
     def _refusal(self, error: WriteRefused) -> Reply:
         refusal = self._runner.report(error, self._call.label)
         if isinstance(refusal, AtomicFailure):
@@ -182,6 +186,7 @@ class RedisConnection(CommandConnection[Request, Reply]):
             self._transactions.on_refusal(self._call.label, refusal)
         return refusal
 
+    @override
     def _shed(self, request: Request) -> bool:
         if command := COMMANDS.get(request[0].upper()):
             self._call.label = command.label
@@ -214,17 +219,21 @@ class RedisConnection(CommandConnection[Request, Reply]):
         self._states.on_commands(Event.END)
         return OK
 
+    @override
     def _session_bytes(self) -> int:
         return self._subscriber.size + self._transactions.size
 
     # Replies
 
+    @override
     def _error(self, status: int, message: str) -> Reply:
         return CommandError(f"ERR {message}", status)
 
+    @override
     def _encoded_error(self, line: bytes) -> Reply:
         return CommandError(line[1:-2].decode(), 503)
 
+    @override
     def _encode(self, reply: Reply) -> tuple[Sequence[Chunk], int]:
         # The replies to GET, SET and INCR need no check for errors or size limits.
         if type(reply) is bytes and len(reply) < SHARED_BYTES:
@@ -239,10 +248,12 @@ class RedisConnection(CommandConnection[Request, Reply]):
     # Pub/sub
 
     @property
+    @override
     def is_busy(self) -> bool:
         return super().is_busy or bool(self._subscriber.subscriptions)
 
     @property
+    @override
     def has_work(self) -> bool:
         return (bool(self._subscriber.waiting) and self._may_send_messages()) or super().has_work
 
@@ -252,12 +263,14 @@ class RedisConnection(CommandConnection[Request, Reply]):
     def _may_send_messages(self) -> bool:
         return not (self._flow.is_backed_up or self._states.commands is CLOSING or self._replies.held)
 
+    @override
     def _send_messages(self) -> None:
         turn = _BATCHES_PER_TURN
         while self._subscriber.waiting and turn and self._may_send_messages():
             self._send_batch()
             turn -= 1
 
+    @override
     def _before_reply(self) -> None:
         """Sends undelivered pub/sub messages before a command's reply, except before the reply to SUBSCRIBE.
 
@@ -273,14 +286,17 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if self._output.new_bytes > COALESCE_BYTES:
             self._flow.send()
 
+    @override
     def _disconnect(self) -> None:
         super()._disconnect()
         self._subscriber.discard_messages()
 
     @property
+    @override
     def is_slow_to_close(self) -> bool:
         return self._subscriber.has_many
 
+    @override
     def on_close(self) -> None:
         super().on_close()
         self._subscriber.close()

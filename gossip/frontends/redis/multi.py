@@ -49,7 +49,7 @@ from gossip.store.errors import WriteRefused
 _QUEUED = SimpleString(b"QUEUED")
 
 
-_Step = Callable[[], Reply]
+type _Step = Callable[[], Reply]
 """Runs what is left to do of one command in a transaction, and returns the command's reply."""
 
 

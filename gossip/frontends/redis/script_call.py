@@ -70,7 +70,7 @@ class ScriptRunner:
             return True
         return self._session.scripts.was_slow(args[0], is_sha=command.label.startswith("evalsha"))
 
-    def _run_on(self, command: CommandSpec, args: Args, draft: Keyspace) -> "ScriptCall":
+    def _run_on(self, command: CommandSpec, args: Args, draft: Keyspace) -> ScriptCall:
         call = ScriptCall(self._port, self._session, self._runner, self._session.database.on(draft), Budget())
         call.run(command, args)
         return call

@@ -26,7 +26,7 @@ from gossip.store.entries.value_types import STRING
 MIN_SAVED_SEARCHES = 4 * MAX_SEARCHES
 """An excerpt is made only if it saves this many searches, because making and storing it takes about four walks."""
 
-QueuedCommand = tuple[CommandSpec, Args, Database]
+type QueuedCommand = tuple[CommandSpec, Args, Database]
 """A command of a transaction, its arguments, and the database that is selected for it."""
 
 

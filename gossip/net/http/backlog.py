@@ -12,9 +12,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection, Hashable
 from dataclasses import dataclass, field
-from typing import TypeVar
-
-T = TypeVar("T")
 
 MAX_QUEUED_BYTES = 12 * 2**20
 """Memory limit in bytes for the unread events of all send queues together."""
@@ -87,7 +84,7 @@ class Backlog:
         with self._lock:
             self._close(queue)
 
-    def add(self, queue: SendQueue, source: T, encode: Callable[[T], bytes]) -> None:
+    def add[T](self, queue: SendQueue, source: T, encode: Callable[[T], bytes]) -> None:
         """Queues the bytes `encode(source)` for one client, unless this very `source` was just queued for it.
 
         `source` is what to send, such as a batch of pub/sub messages. Consecutive calls with the same `source` and

@@ -6,7 +6,7 @@ takes longer than a whole GET.
 
 import logging
 from http.server import BaseHTTPRequestHandler
-from typing import Any
+from typing import Any, override
 
 from gossip.net.errors import ClientGone
 from gossip.net.http.connection import Connection
@@ -25,15 +25,18 @@ class RequestHandler(BaseHTTPRequestHandler):
     """The `HttpServer`, whose module imports this one."""
     request: Connection
 
+    @override
     def setup(self) -> None:
         """Opens no files on the socket, because the connection has a reader that outlasts this handler."""
 
+    @override
     def handle(self) -> None:
         if self.request.needs_handshake:
             self.request.handshake(self.server.tls)
         elif self.request.receive():
             self.serve()
 
+    @override
     def finish(self) -> None:
         self.request.reader.release_memory()
 

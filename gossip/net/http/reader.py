@@ -9,7 +9,6 @@ import re
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.blocking import about_to_block
@@ -23,11 +22,10 @@ from gossip.net.limits import SMALL_BODY_BYTES, Limits, MemoryBudget
 
 _CHUNK_SIZE = re.compile(rb"([0-9A-Fa-f]+)[ \t]*(?:;[\t\x20-\x7e\x80-\xff]*)?")
 
-T = TypeVar("T")
 
 _MAX_TRAILER_BYTES = 8 * 1024
 
-PollEvent = tuple[MonotonicSeconds, bool]
+type PollEvent = tuple[MonotonicSeconds, bool]
 """When a poll reported a socket's input, and whether it was late, so that the input may be much older."""
 NOT_POLLED: PollEvent = math.inf, True
 """Stands for the event of input that no poll has reported."""
@@ -102,7 +100,7 @@ class Reader:
                 check_at = min(2 * size, limit + 1)  # so that the checks of many small chunks take linear time
             try:
                 self._in_time("headers", self.receive)
-            except (ClientGone, HttpError):
+            except ClientGone, HttpError:
                 self._check_partial_head(self.peek())  # the unchecked bytes may show why the head has no end
                 raise
         self._position = end
@@ -203,7 +201,7 @@ class Reader:
             return len(beginning)
         return self._in_time("body", partial(self._socket.receive_into, missing))
 
-    def _in_time(self, part: str, receive: Callable[[MonotonicSeconds], T]) -> T:
+    def _in_time[T](self, part: str, receive: Callable[[MonotonicSeconds], T]) -> T:
         """Returns `receive(deadline)`, with the deadline of the current `part`: "headers" or "body"."""
         self._deadline = self._deadline or time.monotonic() + self._limits.request_seconds
         try:

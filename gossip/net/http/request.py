@@ -6,14 +6,12 @@
 """
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gossip.net.http.parser import RequestHead
 from gossip.net.http.reader import Reader
 from gossip.net.http.response import HttpError, Response, StreamResponse
 from gossip.net.limits import SMALL_BODY_BYTES
-
-T = TypeVar("T")
 
 
 class BodyLimit(NamedTuple):
@@ -93,7 +91,7 @@ class Request:
             self._body = b""
         self._reader.acquire_memory(count)
 
-    def read_within_budget(self, read: Callable[[], T], size: Callable[[T], int]) -> T:
+    def read_within_budget[T](self, read: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the result of `read`, after acquiring memory for a response that contains it. Raises HttpError 503.
 
         `size` returns an upper bound in bytes for the response that contains a given value. A large value is dropped
@@ -152,7 +150,7 @@ class Endpoint(NamedTuple):
     streams: bool = False
     """Whether the handler may raise StreamResponse, so that its response outlasts the request."""
 
-    def map_responses(self, change: Callable[[Response], Response]) -> "Endpoint":
+    def map_responses(self, change: Callable[[Response], Response]) -> Endpoint:
         """Returns a copy of the endpoint that passes each response through `change`, including errors and
         stream heads.
         """
@@ -167,5 +165,5 @@ class Endpoint(NamedTuple):
         return self._replace(answer=answer)
 
 
-Router = Callable[[RequestHead], Endpoint]
+type Router = Callable[[RequestHead], Endpoint]
 """Returns the endpoint for a request head. For a refused request, it returns an endpoint that raises HttpError."""

@@ -44,9 +44,9 @@ class ShapeRules(NamedTuple):
     """By method and path without its key, such as `GET /map`: returns a query without the values that are ignored."""
 
 
-RoutedHead = tuple[RequestHead, Endpoint, str]
+type RoutedHead = tuple[RequestHead, Endpoint, str]
 """A parsed head, its endpoint, and its method's label in the metrics."""
-_Heads = dict[bytes, RoutedHead]
+type _Heads = dict[bytes, RoutedHead]
 
 
 class RequestCache:

@@ -16,7 +16,7 @@ _STATUS_LINES = {status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" fo
 _DAY_SECONDS = 24 * 60 * 60
 _TWO_DIGITS = [f"{number:02}" for number in range(60)]
 
-Headers = tuple[tuple[str, str], ...]
+type Headers = tuple[tuple[str, str], ...]
 
 
 class Response(NamedTuple):
@@ -84,7 +84,7 @@ class Feed(Protocol):
 class StreamResponse(Exception):
     """A response whose body is streamed chunk by chunk. `Streamer.open` creates it, and endpoints raise it."""
 
-    def __init__(self, response: Response, feed: Feed, start: Callable[[Any, Any, "StreamResponse"], None]) -> None:
+    def __init__(self, response: Response, feed: Feed, start: Callable[[Any, Any, StreamResponse], None]) -> None:
         """Creates a streamed response with the status and headers of `response`, and the body from `feed`.
 
         `start` gets the server, the connection and this response, and hands them over to the streaming thread.

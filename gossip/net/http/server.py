@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from http.server import ThreadingHTTPServer
-from typing import Any
+from typing import Any, override
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.capacity import AcceptDecision, Capacity, defer_accept, max_rejected
@@ -83,10 +83,12 @@ class HttpServer(Listener, ThreadingHTTPServer):
         if limits.queues_clients:
             defer_accept(self.socket, limits.idle_seconds)
 
+    @override
     def start(self) -> None:
         self._room.open()
         super().start()
 
+    @override
     def stop(self) -> None:
         self.stopping = True
         if self.alive:
@@ -102,6 +104,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     # The hooks that `serve_forever` calls
 
+    @override
     def get_request(self) -> tuple[Any, Any]:
         """Accepts the next client. Raises OSError if it stays in the listen backlog, or is rejected."""
         decision = self._decide_accept()
@@ -123,10 +126,12 @@ class HttpServer(Listener, ThreadingHTTPServer):
         self._open[connection] = connection
         return connection, address
 
+    @override
     def process_request(self, request: Any, client_address: Any) -> None:
         request.begin_waiting()
         self._room.add(request, self.process_request_thread)
 
+    @override
     def service_actions(self) -> None:
         self._room.replace_stuck_leader()
         if (now := time.monotonic()) >= self._next_sweep:
@@ -140,11 +145,13 @@ class HttpServer(Listener, ThreadingHTTPServer):
 
     # The hooks of a connection's turn
 
+    @override
     def handle_error(self, request: Any, client_address: Any) -> None:
         request.has_failed = True
         if not isinstance(sys.exc_info()[1], OSError):
             log.exception("connection failed")
 
+    @override
     def shutdown_request(self, request: Any) -> None:
         if not (request.stream or request.has_failed):
             self.process_request(request, request.address)
@@ -155,6 +162,7 @@ class HttpServer(Listener, ThreadingHTTPServer):
         else:
             self.close_request(request)
 
+    @override
     def close_request(self, request: Any) -> None:
         self._open.pop(request, None)
         request.close()

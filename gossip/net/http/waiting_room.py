@@ -35,7 +35,7 @@ _LATE_SECONDS, _LATE_SECONDS_PER_EVENT = 0.002, 0.0002
 """A poll is late if the turns before it took over 2 ms, plus 0.2 ms for each connection that it reports. So asking for
 the times of arrival adds about 1 percent to the leader's work at most."""
 
-Serve = Callable[[Any, Any], object]
+type Serve = Callable[[Any, Any], object]
 """Gets a connection and its address. Gives the connection its turn, and then passes it to `add` or to `remove`."""
 
 

@@ -56,7 +56,7 @@ _SKIP_BYTES = 2048
 _NO_SEPARATOR = bytes(byte for byte in range(256) if byte not in _FIELD + _VALUE)
 _INVERT = bytes.maketrans(b"\0\1", b"\1\0")
 
-Span = tuple[int, int]
+type Span = tuple[int, int]
 """The offsets of a span's start and end in the encoded collection."""
 
 
@@ -78,7 +78,7 @@ class Fields:
         self.encoded = encoded or _HEADER.pack(_VERSION, 0, 0)
 
     @classmethod
-    def of(cls, fields: Mapping[bytes, bytes]) -> "Fields":
+    def of(cls, fields: Mapping[bytes, bytes]) -> Fields:
         """Encodes a hash, or with empty values a set."""
         pairs: Iterable[tuple[bytes, bytes]] = fields.items()
         if _needs_escape(b"".join(fields)) or _needs_escape(b"".join(fields.values())):
@@ -86,14 +86,14 @@ class Fields:
         return cls.from_parts(len(fields), _FIELD.join([b"", *map(_VALUE.join, pairs)]))
 
     @classmethod
-    def from_parts(cls, count: int, *parts: bytes | memoryview) -> "Fields":
+    def from_parts(cls, count: int, *parts: bytes | memoryview) -> Fields:
         """Returns the collection of `count` encoded fields, which the parts have together. Raises DamagedCollection."""
         if count < 0:
             raise DamagedCollection
         return cls(join_next_version((_HEADER.pack(_VERSION, count, sum(map(len, parts))), *parts)))
 
     @classmethod
-    def from_stream(cls, count: int, parts: Iterable[bytes | memoryview]) -> "Fields":
+    def from_stream(cls, count: int, parts: Iterable[bytes | memoryview]) -> Fields:
         """Returns the collection of `count` encoded fields. Unlike `from_parts`, it holds one part at a time."""
         buffer = io.BytesIO()
         buffer.seek(FIRST_OFFSET)
@@ -101,7 +101,7 @@ class Fields:
         return cls._from_buffer(count, buffer)
 
     @classmethod
-    def concatenate(cls, collections: Iterable["Fields"]) -> "Fields":
+    def concatenate(cls, collections: Iterable[Fields]) -> Fields:
         """Returns the fields of all the collections, which must share none. Holds one of them at a time."""
         buffer, count = io.BytesIO(), 0
         buffer.seek(FIRST_OFFSET)
@@ -111,7 +111,7 @@ class Fields:
         return cls._from_buffer(count, buffer)
 
     @classmethod
-    def _from_buffer(cls, count: int, buffer: io.BytesIO) -> "Fields":
+    def _from_buffer(cls, count: int, buffer: io.BytesIO) -> Fields:
         length = buffer.tell() - FIRST_OFFSET
         buffer.seek(0)
         buffer.write(_HEADER.pack(_VERSION, count, length))
@@ -158,7 +158,7 @@ class Fields:
         strings = body.replace(_VALUE, _FIELD).split(_FIELD)
         return [*map(_unescape, strings)] if _ESCAPE[0] in body else strings
 
-    def long_strings(self, span: Span) -> list["LongString"]:
+    def long_strings(self, span: Span) -> list[LongString]:
         """Returns the field and the value of a span that is longer than `SPAN_BYTES`, without copying them."""
         start, end = span
         middle = self.encoded.index(_VALUE, start)
@@ -189,7 +189,7 @@ class Fields:
 
     # Choosing fields. A mask has one item for each field: 1 if the field is chosen, or else 0.
 
-    def select(self, mask: Iterable[object]) -> "Fields":
+    def select(self, mask: Iterable[object]) -> Fields:
         """Returns the collection of the fields for which `mask` has a true item."""
         flags = iter(mask)
 
@@ -199,7 +199,7 @@ class Fields:
 
         return self.concatenate(map(select_in, self.spans()))
 
-    def _found_in(self, other: "Fields") -> bytearray:
+    def _found_in(self, other: Fields) -> bytearray:
         """Returns the mask of the fields that `other` has, too."""
         if len(self) <= MAX_SEARCHES:
             return bytearray(other._locate(field) is not None for field in self.names())
@@ -210,11 +210,11 @@ class Fields:
             mask += bytes(map(missing.__contains__, group)).translate(_INVERT)
         return mask
 
-    def intersection(self, other: "Fields") -> "Fields":
+    def intersection(self, other: Fields) -> Fields:
         """Returns the fields that `other` has, too. Call it on the smaller collection."""
         return self.select(self._found_in(other)) if self else self
 
-    def difference(self, other: "Fields") -> "Fields":
+    def difference(self, other: Fields) -> Fields:
         """Returns the fields that `other` lacks."""
         if len(other) <= MAX_SEARCHES:
             return self.without([*other.names()])
@@ -224,7 +224,7 @@ class Fields:
         names = self.names()
         return iter(lambda: [*islice(names, MAX_COMPARED_FIELDS)], [])
 
-    def sample(self, count: int, rng: random.Random) -> "Fields":
+    def sample(self, count: int, rng: random.Random) -> Fields:
         """Returns up to `count` different random fields. Each is equally likely, whatever its length."""
         if count >= len(self):
             return self
@@ -248,7 +248,7 @@ class Fields:
             offset = self.skip(offset, index - previous)
             yield offset
 
-    def _fields_at(self, offsets: Iterable[int]) -> "Fields":
+    def _fields_at(self, offsets: Iterable[int]) -> Fields:
         return self.concatenate(self.from_parts(1, self.encoded[at : self._end_of_field(at)]) for at in offsets)
 
     def tries_to_sample(self, count: int) -> int | None:
@@ -340,7 +340,7 @@ class Fields:
             return ((field, value) for field in fields if (value := self.get(field)) is not None)
         return ((field, value) for field, value in self.items() if field in fields)
 
-    def updated(self, fields: Mapping[bytes, bytes]) -> "Fields":
+    def updated(self, fields: Mapping[bytes, bytes]) -> Fields:
         """Returns the collection with these fields added or replaced. A replaced field keeps its position."""
         if not self:
             return self.of(fields)
@@ -351,7 +351,7 @@ class Fields:
             result = result._with_field(field, value)
         return result
 
-    def _updated_batches(self, new: dict[bytes, bytes]) -> Iterator["Fields"]:
+    def _updated_batches(self, new: dict[bytes, bytes]) -> Iterator[Fields]:
         for span in self.spans():
             strings = self.strings(span)
             if replaced := new.keys() & strings[::2]:
@@ -361,7 +361,7 @@ class Fields:
                 yield self.from_parts(len(strings) // 2, self.encoded[slice(*span)])
         yield self.of(new)
 
-    def without(self, fields: Collection[bytes]) -> "Fields":
+    def without(self, fields: Collection[bytes]) -> Fields:
         """Returns the collection without these fields. Missing fields are ignored."""
         if len(fields) > MAX_SEARCHES:
             return self.select(bytes(map({*fields}.__contains__, self.names())).translate(_INVERT))
@@ -372,7 +372,7 @@ class Fields:
             start = field_end
         return self.from_parts(len(self) - len(removed), *kept, encoded[start:]) if removed else self
 
-    def _with_field(self, field: bytes, value: bytes) -> "Fields":
+    def _with_field(self, field: bytes, value: bytes) -> Fields:
         """Replaces a field's value, or appends the field if it is missing."""
         encoded, found = memoryview(self.encoded), self._locate(field)
         start, _, end = found or (len(encoded),) * 3

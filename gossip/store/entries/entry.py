@@ -74,7 +74,7 @@ MAX_REVISION = 2**32 - 1
 NEVER: UnixMicros = 2**64 - 1
 """The expiry that means "never". It is the shadowed expiry of an entry that has replaced a value without a TTL."""
 
-WriteId = tuple[UnixMicros, int]
+type WriteId = tuple[UnixMicros, int]
 """The (stamp, origin) of an entry, which identifies a write and orders it among the writes of all nodes."""
 
 
@@ -139,7 +139,7 @@ class Entry(NamedTuple):
         return lease_flags_of(self.attributes)
 
 
-Condition = Callable[[Entry | None], bool]
+type Condition = Callable[[Entry | None], bool]
 """A predicate that decides whether a write is made. It gets the entry that readers see; None if there is no value."""
 
 new_entry: Callable[[tuple[int, int, bytes | None, bytes]], Entry] = partial(tuple.__new__, Entry)

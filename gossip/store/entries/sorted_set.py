@@ -37,7 +37,7 @@ _SORTED_AT_ONCE = 5_000
 """Number of members in one call of `sorted`, which holds the GIL: a few milliseconds."""
 _FIRST_STEP_BYTES = 64
 
-SortKey = tuple[float, bytes]
+type SortKey = tuple[float, bytes]
 """A score and its member."""
 
 
@@ -96,11 +96,11 @@ class Range:
         """Bytes of the range's encoded members."""
         return self.end - self.start
 
-    def descending(self) -> "Range":
+    def descending(self) -> Range:
         """Returns the same members, from the highest score to the lowest."""
         return replace(self, is_descending=True)
 
-    def part(self, first: int, stop: int) -> "Range":
+    def part(self, first: int, stop: int) -> Range:
         """Returns the members from the index `first` up to but not including `stop`. Neither may be negative."""
         stop = min(stop, self.count)
         first = min(first, stop)
@@ -115,7 +115,7 @@ class Range:
             return self.fields.skip(known_offset, index - known_index)
         return self.fields.skip(self.end, index - self.count)
 
-    def detached(self) -> "Range":
+    def detached(self) -> Range:
         """Returns a copy of a short range, which keeps no large sorted set in memory. Returns a long range itself."""
         if self.size > SPAN_BYTES:
             return self
@@ -134,7 +134,7 @@ class Range:
         keys: list[SortKey] = []
         for strings in map(self.fields.strings, self._ascending_spans()):
             keys = [*keys[-1:], *zip(decode_scores(strings[1::2]), strings[::2], strict=True)]
-            if not all(map(lt, keys, keys[1:])):
+            if not all(map(lt, keys, keys[1:], strict=False)):
                 raise DamagedCollection
 
     # Reading in the range's direction

@@ -13,7 +13,7 @@ Invariants:
 from gossip.store.entries.collection import MAX_SEARCHES, Fields
 from gossip.store.entries.sorted_set import Range
 
-Work = int
+type Work = int
 """Searches times stored bytes."""
 
 MAX_SHORT_WORK: Work = 4_000_000

@@ -14,13 +14,9 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from itertools import groupby
-from typing import TypeVar
 
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 MAX_PATTERNS, MAX_PATTERN_BYTES = 2_000, 128 * 1024
 """Limits on the number and total length of the distinct patterns in an index, which bound it to about 4 MiB."""
@@ -97,7 +93,7 @@ class PatternIndex:
         self._searched_bytes += sign * _searched_bytes(pattern)
 
 
-def discard_and_shrink(table: dict[K, V], key: K) -> None:
+def discard_and_shrink[K, V](table: dict[K, V], key: K) -> None:
     """Removes a key from a dict, and frees the dict's memory if it is now mostly empty.
 
     Takes amortized constant time.

@@ -36,9 +36,9 @@ MIN_BLOCK_LENGTH = 400
 class _Block:
     """A block, as parallel lists. `read_times` stays empty until a client's read of a key is noted."""
 
-    times: "array[int]"
+    times: array[int]
     keys: list[bytes]
-    read_times: "array[int]"
+    read_times: array[int]
 
 
 class TimeIndex:
@@ -278,7 +278,7 @@ class ExpiryQueue(TimeIndex):
         return self.take_until(now // MICROS * MICROS, limit)
 
 
-def _read_times(block: _Block) -> "array[int]":
+def _read_times(block: _Block) -> array[int]:
     """Returns the read time of each key of a block; 0 for a key without one."""
     return block.read_times or array("Q", [0]) * len(block.keys)
 

@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Sequence
 from io import StringIO
 from ipaddress import ip_address
 from itertools import chain, pairwise
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, override
 
 from gossip.config.settings import Settings
 from gossip.observability.logs import faults_log
@@ -91,13 +91,12 @@ class LookupProblem(NamedTuple):
     """Whether a DNS cache can cause this for a while, as at a first install."""
 
 
-Query = TypeVar("Query")
-"""The key of one lookup: a host name with a port for `HostDiscovery`, a record type for `DnsDiscovery`."""
-
-
-class Discovery(Daemon, ABC, Generic[Query]):
+class Discovery[Query](Daemon, ABC):
     """A source of peer addresses that refreshes itself periodically on its own thread. `find_sources` creates the
-    sources."""
+    sources.
+
+    `Query` is the key of one lookup: a host name with a port for `HostDiscovery`, a record type for `DnsDiscovery`.
+    """
 
     SETTING: str
     """The setting that has the names."""
@@ -145,6 +144,7 @@ class Discovery(Daemon, ABC, Generic[Query]):
             return LookupProblem(reason, may_be_dns_lag=False)
         return None
 
+    @override
     def start(self, is_urgent: Callable[[], bool] = lambda: False) -> None:
         """Starts the thread that looks up peers. While `is_urgent` returns True, the thread refreshes each second,
         whatever the DNS TTL is."""
@@ -216,6 +216,7 @@ class HostDiscovery(Discovery[Address]):
 
     SETTING = "PEERS"
 
+    @override
     def refresh(self) -> float:
         # `getaddrinfo` raises UnicodeError for a malformed name, such as `a..b`.
         failed = self._look_up_all(_resolve, (OSError, UnicodeError))
@@ -224,6 +225,7 @@ class HostDiscovery(Discovery[Address]):
         self._log_dns_state(", ".join(peer.host for peer in failed or missing or self._answers))
         return MIN_REFRESH_SECONDS if missing else MAX_REFRESH_SECONDS
 
+    @override
     def search_seconds(self, any_node_answers: bool) -> float:
         if self.complete and (any_node_answers or all(ip_address(peer.host).is_loopback for peer in self.addresses)):
             # Wait 0 seconds for further peers. The DNS answers can be trusted, because a node answers at one of the
@@ -246,7 +248,7 @@ def _resolve(peer: Address) -> list[Address]:
     return [Address(str(sockaddr[0]), peer.port) for sockaddr in ipv4 or ipv6]
 
 
-AnyDiscovery = Discovery[Address] | Discovery[str]
+type AnyDiscovery = Discovery[Address] | Discovery[str]
 """A source of peer addresses of either kind: `HostDiscovery` or `DnsDiscovery`."""
 
 
@@ -287,7 +289,7 @@ def search_seconds(discoveries: Sequence[AnyDiscovery], any_node_answers: bool) 
     return max((source.search_seconds(any_node_answers) for source in discoveries), default=0.0)
 
 
-NewResolver = Callable[[], "dns.resolver.Resolver"]
+type NewResolver = Callable[[], dns.resolver.Resolver]
 """Returns a resolver for one lookup. Raises DnsUnavailable."""
 
 
@@ -295,7 +297,7 @@ class DnsUnavailable(Exception):
     """DNS lookups are impossible, because dnspython or a DNS server is missing. The exception's text says which."""
 
 
-def system_resolver() -> "dns.resolver.Resolver":
+def system_resolver() -> dns.resolver.Resolver:
     """Returns a resolver as /etc/resolv.conf configures it. Raises DnsUnavailable."""
     try:
         import dns.resolver
@@ -307,7 +309,7 @@ def system_resolver() -> "dns.resolver.Resolver":
     except dns.resolver.NoResolverConfiguration:
         raise DnsUnavailable("no DNS server is configured in /etc/resolv.conf") from None
     # dnspython rejects a line of /etc/resolv.conf, so the file is read again without the invalid values.
-    except (ValueError, DNSException):
+    except ValueError, DNSException:
         with open("/etc/resolv.conf", encoding="utf-8", errors="replace") as file:
             valid = StringIO(valid_lines(file.read()))
         # dnspython takes a file, although up to 2.8 its annotation allows only a path.
@@ -327,7 +329,7 @@ def valid_lines(resolv_conf: str) -> str:
     def is_domain(word: str) -> bool:
         try:
             return bool(dns.name.from_text(word))
-        except (DNSException, UnicodeError):
+        except DNSException, UnicodeError:
             return False
 
     servers, lines = [], []
@@ -341,7 +343,7 @@ def valid_lines(resolv_conf: str) -> str:
     return "\n".join([*lines, *(servers or ["nameserver 127.0.0.1"])])
 
 
-def search_names(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "list[dns.name.Name]":
+def search_names(resolver: dns.resolver.Resolver, name: str | dns.name.Name) -> list[dns.name.Name]:
     """Returns the fully qualified names to try for `name`, in the order of resolv.conf(5): a name with fewer than
     `ndots` dots tries the search list first.
 
@@ -368,7 +370,7 @@ def search_names(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
     return list(dict.fromkeys([as_written, *searched] if has_enough_dots else [*searched, as_written]))
 
 
-def service_name(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "dns.name.Name | None":
+def service_name(resolver: dns.resolver.Resolver, name: str | dns.name.Name) -> dns.name.Name | None:
     """Returns the fully qualified name of a Service: `SERVICE`, `SERVICE.NAMESPACE`, or its full name.
 
     Returns None for any other name, or outside a pod, whose search list has `NAMESPACE.svc.DOMAIN svc.DOMAIN`.
@@ -384,7 +386,7 @@ def service_name(resolver: "dns.resolver.Resolver", name: "str | dns.name.Name")
     return full if full.is_subdomain(services) else None
 
 
-def _namespace_domain(resolver: "dns.resolver.Resolver") -> "dns.name.Name | None":
+def _namespace_domain(resolver: dns.resolver.Resolver) -> dns.name.Name | None:
     """Returns `NAMESPACE.svc.DOMAIN` from a pod's search list, where `svc.DOMAIN` follows it; None outside a pod."""
     for namespace, services in pairwise(resolver.search):
         if services.labels[0] == b"svc" and namespace.labels[1:] == services.labels:
@@ -392,7 +394,7 @@ def _namespace_domain(resolver: "dns.resolver.Resolver") -> "dns.name.Name | Non
     return None
 
 
-def _services_domain(resolver: "dns.resolver.Resolver") -> "dns.name.Name | None":
+def _services_domain(resolver: dns.resolver.Resolver) -> dns.name.Name | None:
     """Returns `svc.DOMAIN` from the search list; None if the list lacks it."""
     if namespace := _namespace_domain(resolver):  # which also begins with `svc` if that is the namespace's name
         return namespace.parent()
@@ -441,6 +443,7 @@ class DnsDiscovery(Discovery[str]):
         """For each DNS record type: its peer addresses, each with the monotonic time of the last answer that had the
         address."""
 
+    @override
     def refresh(self) -> float:
         from dns.exception import DNSException
 
@@ -459,11 +462,13 @@ class DnsDiscovery(Discovery[str]):
             return min(MAX_REFRESH_SECONDS, self._interval)
         return min(MAX_REFRESH_SECONDS, max(self._interval, min(self._ttls, default=0.0)))
 
+    @override
     def search_seconds(self, any_node_answers: bool) -> float:
         if self.complete:
             return 0.0 if any_node_answers else OUTDATED_SECONDS
         return OUTDATED_SECONDS if self.failure else EMPTY_SECONDS
 
+    @override
     def lookup_problem(self, any_node_answers: bool) -> LookupProblem | None:
         if (problem := super().lookup_problem(any_node_answers)) or self._has_listed:
             return problem
@@ -497,7 +502,7 @@ class DnsDiscovery(Discovery[str]):
         self._last_seen[record_type] = kept | dict.fromkeys(found, now)
         return [*self._last_seen[record_type]]
 
-    def _resolve(self, name: "str | dns.name.Name", record_type: str) -> "dns.resolver.Answer | None":
+    def _resolve(self, name: str | dns.name.Name, record_type: str) -> dns.resolver.Answer | None:
         """Returns the first DNS answer along the search list, or None if no name on the list has records of this type.
 
         Raises DNSException, DnsUnavailable or OSError if nothing was found and a lookup failed. The search of dnspython
@@ -518,7 +523,7 @@ class DnsDiscovery(Discovery[str]):
                 answer = resolver.resolve(candidate, record_type, search=False, lifetime=lifetime)
                 self._found_as = candidate
                 return answer
-            except (NXDOMAIN, NoAnswer):
+            except NXDOMAIN, NoAnswer:
                 pass
             except (DNSException, OSError) as error:
                 if truncated := _truncated_answer(error, candidate, record_type):
@@ -531,10 +536,10 @@ class DnsDiscovery(Discovery[str]):
             raise failure
         return None
 
-    def _candidates(self, resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "list[dns.name.Name]":
+    def _candidates(self, resolver: dns.resolver.Resolver, name: str | dns.name.Name) -> list[dns.name.Name]:
         return search_names(resolver, name)
 
-    def _srv_hosts(self, answer: "dns.resolver.Answer", record: "dns.rdtypes.IN.SRV.SRV") -> list[str]:
+    def _srv_hosts(self, answer: dns.resolver.Answer, record: dns.rdtypes.IN.SRV.SRV) -> list[str]:
         """Returns the IP addresses of an SRV record's target: from the answer if it has them, else by more lookups."""
         included = [
             host.address
@@ -555,10 +560,12 @@ class ReadyPods(DnsDiscovery):
 
     SETTING = "READY_DNS_NAME"
 
+    @override
     def search_seconds(self, any_node_answers: bool) -> float:
         return EMPTY_SECONDS if self.failure else 0.0  # an empty list is usual: no pod is ready at a first install
 
-    def _candidates(self, resolver: "dns.resolver.Resolver", name: "str | dns.name.Name") -> "list[dns.name.Name]":
+    @override
+    def _candidates(self, resolver: dns.resolver.Resolver, name: str | dns.name.Name) -> list[dns.name.Name]:
         """An empty list looks like an unknown name, so the search would go on in the machine's domains. A wildcard or
         a failure there would then stand for a ready pod."""
         full_name = service_name(resolver, name)
@@ -572,7 +579,7 @@ def find_ready_pods(settings: Settings) -> ReadyPods | None:
     return ReadyPods(settings.ready_dns_name, settings.default_peer_port, MIN_REFRESH_SECONDS)
 
 
-def _truncated_answer(error: Exception, name: "dns.name.Name", record_type: str) -> "dns.resolver.Answer | None":
+def _truncated_answer(error: Exception, name: dns.name.Name, record_type: str) -> dns.resolver.Answer | None:
     """Returns the partial UDP answer inside a lookup's error, if the answer was truncated and the retry over TCP
     failed; otherwise None."""
     from dns.message import Truncated

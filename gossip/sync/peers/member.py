@@ -71,13 +71,13 @@ class Member(NamedTuple):
     has_left: bool = False
     """Whether a node at the address has announced its stop since the last answer, to this node or to a peer."""
 
-    def answered(self, node_id: int, now: float) -> "Member":
+    def answered(self, node_id: int, now: float) -> Member:
         """Returns the membership record after the node with this ID has answered a request: alive, without failures."""
         if node_id == self.leaver_id:
             return self
         return self._reset(node_id)._replace(state=State.ALIVE, last_answer=now)
 
-    def heard(self, node_id: int | None, joining: bool, now: float, is_copying: bool = False) -> "Member":
+    def heard(self, node_id: int | None, joining: bool, now: float, is_copying: bool = False) -> Member:
         """Returns a peer's membership record after a message has arrived from its address, which resets the count of
         failed requests.
 
@@ -97,14 +97,14 @@ class Member(NamedTuple):
         peer = self._replace(node_id=node_id) if is_successor else self
         return peer._replace(state=State.NEW, failures=0, revivals=self.revivals + 1) if self.failures else peer
 
-    def _reset(self, node_id: int | None) -> "Member":
+    def _reset(self, node_id: int | None) -> Member:
         """Returns a blank membership record, in the state NEW, for the node `node_id` at this address. Keeps only
         `unlisted_since` (when the address vanished from discovery) and, if the node ID is unchanged, `joined_at` (when
         the node joined the cluster)."""
         joined_at = self.joined_at if node_id == self.node_id else -math.inf
         return Member(node_id=node_id, joined_at=joined_at, unlisted_since=self.unlisted_since)
 
-    def failed(self, state: State, now: float, refusal: str = "", fault: str = "") -> "Member":
+    def failed(self, state: State, now: float, refusal: str = "", fault: str = "") -> Member:
         """Returns the peer's membership record after a request failed at `now` (monotonic seconds).
 
         `state` and `refusal` are those of the `PeerFault`. `fault` is its kind, if it counts as a fault.
@@ -124,7 +124,7 @@ class Member(NamedTuple):
             fault=fault or self.fault,
         )
 
-    def leaving(self, node_id: int | None, now: float) -> "Member":
+    def leaving(self, node_id: int | None, now: float) -> Member:
         """Returns the peer's membership record after its node has said that it is leaving."""
         return self.failed(State.LEFT, now)._replace(is_leaving=True, leaver_id=node_id, has_left=True, fault="")
 

@@ -6,13 +6,11 @@ Invariant: a snapshot never changes. `Membership` builds another one, so that re
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from functools import cached_property
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gossip.parsing.address import Address
 from gossip.sync.peers.member import Member
 from gossip.sync.wire.messages import State
-
-T = TypeVar("T")
 
 NEW_POD_SECONDS = 30.0
 """Seconds for which requests to a new pod may fail before a lone node takes that for a partition. That is less than the
@@ -223,7 +221,7 @@ def _count_nodes(peers: dict[Address, Member]) -> int:
     return max(len(nodes), *families.values(), 0)
 
 
-def _group(pairs: Iterable[tuple[T, Address]]) -> Mapping[T, list[Address]]:
+def _group[T](pairs: Iterable[tuple[T, Address]]) -> Mapping[T, list[Address]]:
     groups: dict[T, list[Address]] = {}
     for group, address in pairs:
         groups.setdefault(group, []).append(address)

@@ -98,7 +98,7 @@ class _Broadcast:
     steps: Iterator[list[Delivery]]
     """Yields lists of pushes to send concurrently. A list is requested only after the previous one is answered, because
     it may retry each failed push with another peer."""
-    on_end: Callable[["_Broadcast"], None]
+    on_end: Callable[[_Broadcast], None]
     deliveries: list[Delivery] = field(default_factory=list)
     """The list that `steps` yielded last: each `Delivery` is one message to one peer, and whether it was acked."""
     missing_acks: int = 0

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import override
 
 from gossip.clock import MonotonicSeconds
 from gossip.net.wake_ups import defer_wake_ups, defers_wake_ups, send_wake_ups, wake_soon
@@ -42,7 +43,7 @@ _PAUSE_AFTER_BUG = 0.01
 """Seconds that the replicator thread sleeps after an unexpected exception, so that a repeating one doesn't take a whole
 CPU."""
 
-Step = Callable[[float], float]
+type Step = Callable[[float], float]
 """Gets the time, does the work that is due, and returns when to call it again. Times are in monotonic seconds."""
 
 log = logging.getLogger("gossipcar.push")
@@ -96,6 +97,7 @@ class Replicator(Daemon):
         """Has the thread call `step`, the scheduler of atomic commands, each time it wakes."""
         self._step_atomic = step
 
+    @override
     def start(self) -> None:
         """Starts the replicator thread, and makes the store queue the keys of new writes for it."""
         if self._fanout:

@@ -1,7 +1,7 @@
 """The wait setting: how many peers must ack a client's write. Only this module says whether acks are enough."""
 
 from collections.abc import Set
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from gossip.sync.peers.membership_view import Roster
 
@@ -14,10 +14,11 @@ class WaitSetting(NamedTuple):
     name: str = ""
 
     @staticmethod
-    def parse(text: str) -> "WaitSetting":
+    def parse(text: str) -> WaitSetting:
         """Returns the setting that a valid REDIS_WAIT, MEMCACHED_WAIT or `wait=` names."""
         return _NAMED.get(text) or WaitSetting(int(text))
 
+    @override
     def __str__(self) -> str:
         return self.name or str(self.peers)
 

@@ -10,7 +10,7 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, override
 
 from gossip.clock import MonotonicSeconds
 from gossip.sync.wire.http_heads import check_partial_head
@@ -39,12 +39,15 @@ class _Stream(io.RawIOBase):
         self._head = None
         self._allow_time_for(length)
 
+    @override
     def readable(self) -> bool:
         return True
 
+    @override
     def tell(self) -> int:
         return self._received_bytes
 
+    @override
     def readinto(self, buffer: Any) -> int:
         if self._head is not None:
             check_partial_head(self._head)
@@ -86,7 +89,7 @@ class BoundedSocket(io.BufferedReader):
         self._stream.send(self._unsent)
         self._unsent = b""
 
-    def makefile(self, _mode: str) -> "BoundedSocket":
+    def makefile(self, _mode: str) -> BoundedSocket:
         return self
 
     @property
@@ -98,8 +101,10 @@ class BoundedSocket(io.BufferedReader):
         """Lifts the bound on the head, and extends the deadline for a large body. The caller bounds `length`."""
         self._stream.begin_body(length)
 
+    @override
     def flush(self) -> None:
         """Does nothing: an abandoned response flushes its file when it is collected, possibly after the stream."""
 
+    @override
     def close(self) -> None:
         """Does nothing: `http.client` closes a socket before it reads the body. The real socket's owner closes it."""

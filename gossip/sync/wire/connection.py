@@ -106,7 +106,7 @@ class PeerConnection:
 def _fetch(request: _Request, limit: int) -> tuple[ResponseHead, bytes]:
     try:
         response: HTTPResponse = _opener.open(request)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise
     except Exception as error:  # besides HTTPException, the parser of headers raises TypeError for some input
         raise ValueError(NOT_HTTP) from error

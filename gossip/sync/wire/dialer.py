@@ -38,7 +38,7 @@ _MAX_ADDRESSES = 10_000
 _UNREACHABLE = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN)
 """Error numbers with which the network says that it can't deliver packets to an address."""
 
-ClientTls = Callable[[], ssl.SSLContext]
+type ClientTls = Callable[[], ssl.SSLContext]
 """Returns the TLS context for the next connection. Certificates change while a node runs."""
 
 

@@ -83,7 +83,7 @@ class Services(ExitStack):
         self._in_flight: Counter[str] = Counter()
         self._excluded: set[str] = set()
 
-    def __enter__(self) -> "Services":
+    def __enter__(self) -> Services:
         try:
             self.urls = self._start(self._redis_ports)
         except BaseException:
@@ -165,7 +165,7 @@ class Users:
         self.wrong_answers: list[str] = []
         """The requests that showed a log-out, or a lost change of the session."""
 
-    def __enter__(self) -> "Users":
+    def __enter__(self) -> Users:
         for thread in self._threads:
             thread.start()
         self.await_rounds()

@@ -66,7 +66,7 @@ class Visitor:
     def accounts(self, pods: list[str]) -> list[str]:
         return [self.get(f"{pod}/account") for pod in pods]
 
-    def copy(self) -> "Visitor":
+    def copy(self) -> Visitor:
         thief = Visitor()
         thief.cookies = dict(self.cookies)
         return thief

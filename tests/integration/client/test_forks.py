@@ -11,7 +11,6 @@ import threading
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 import pytest
 
@@ -20,12 +19,10 @@ from gossip.client.client import _ThreadKeeper
 from tests.support.freezing import freeze
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
-T = TypeVar("T")
-
 FORK = multiprocessing.get_context("fork")
 
 
-def forked(function: Callable[[], T]) -> T:
+def forked[T](function: Callable[[], T]) -> T:
     """Returns what a function returns in a forked process."""
     result, sender = FORK.Pipe(duplex=False)
     process = FORK.Process(target=lambda: sender.send(function()))

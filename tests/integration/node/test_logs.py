@@ -128,7 +128,7 @@ class PipedNode:
         assert self.process.stderr
         self.output, self.errors = self.process.stdout, self.process.stderr
 
-    def __enter__(self) -> "PipedNode":
+    def __enter__(self) -> PipedNode:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -48,7 +48,7 @@ def pipe() -> Iterator[FullPipe]:
     pipe.close()
 
 
-def start(output: int, errors: int, *flags: str) -> "subprocess.Popen[bytes]":
+def start(output: int, errors: int, *flags: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen([sys.executable, str(ROOT / "gossipcar.py"), *flags], stdout=output, stderr=errors, env={})
 
 

@@ -40,7 +40,7 @@ class Browser:
         self.driver.set_page_load_timeout(20)
         self.driver.set_script_timeout(30)
 
-    def __enter__(self) -> "Browser":
+    def __enter__(self) -> Browser:
         return self
 
     def __exit__(
@@ -93,7 +93,7 @@ class Browser:
         def condition() -> object:
             try:
                 return is_true()
-            except (NoSuchElementException, StaleElementReferenceException):
+            except NoSuchElementException, StaleElementReferenceException:
                 return False
 
         wait_until(condition, seconds, what)

@@ -81,7 +81,7 @@ class FakeNode:
         return endpoint._replace(answer=answer)
 
     @contextmanager
-    def running(self) -> Iterator["FakeNode"]:
+    def running(self) -> Iterator[FakeNode]:
         routes = (
             Route("GET", "/", status_page),
             Route("GET", "/peers", self._get_peers),

@@ -1,6 +1,6 @@
 """A certificate and its CAs warn from 80 % of their lifetimes, until they are renewed."""
 
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,7 +19,7 @@ from tests.support.nodes import wait_until
 from tests.unit.logged import logged
 from tests.unit.whole_node import running
 
-DAY_0 = datetime(2049, 12, 1, tzinfo=timezone.utc)
+DAY_0 = datetime(2049, 12, 1, tzinfo=UTC)
 """From 2050 on, certificates encode their times in another way."""
 
 

@@ -48,7 +48,7 @@ class TimedReads:
                 session.get(f"{self._node.url}/map?k=probe", timeout=10)
                 self.seconds.append(time.monotonic() - start)
 
-    def __enter__(self) -> "TimedReads":
+    def __enter__(self) -> TimedReads:
         self._thread.start()
         return self
 

@@ -103,7 +103,7 @@ class KubernetesApi:
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 
-    def __enter__(self) -> "KubernetesApi":
+    def __enter__(self) -> KubernetesApi:
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
         return self
 

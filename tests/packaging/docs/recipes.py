@@ -142,7 +142,7 @@ class Application:
             connect(url, proxy=None, compression=None, ping_interval=None, max_queue=None)
         )
 
-    def __enter__(self) -> "Application":
+    def __enter__(self) -> Application:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -48,7 +48,7 @@ class Engine:
         self._log = folder / "log"
         self._environ = {"PATH": _PATH, "HOME": str(folder), "DOCKER_HOST": f"unix://{folder}/socket"}
 
-    def __enter__(self) -> "Engine":
+    def __enter__(self) -> Engine:
         isolated = ["setpriv", "--pdeathsig=TERM", "unshare", "--net", "--mount"]
         with self._log.open("wb") as log:
             # Each program replaces itself by the next, so this process becomes the engine.

@@ -131,7 +131,7 @@ class Manifest:
         """The node's HTTP probes by name."""
         return {name: probe["httpGet"] for name, probe in self.node.items() if name.endswith("Probe")}
 
-    def inline_service_name(self) -> "Manifest":
+    def inline_service_name(self) -> Manifest:
         """Replaces the annotations through which the components pass the Services' names by these names."""
         name = self.template["metadata"]["annotations"].pop("gossipcar-service")
         self.node["env"] = [variable for variable in self.node["env"] if variable["name"] != "GOSSIPCAR_SERVICE"]

@@ -65,7 +65,7 @@ class AgeingCluster:
         self._names = (f"pod-{number}" for number in itertools.count())
         self.pods: list[Pod] = []
 
-    def __enter__(self) -> "AgeingCluster":
+    def __enter__(self) -> AgeingCluster:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 from types import TracebackType
-from typing import TypeVar
 
 import requests
 
@@ -16,8 +15,6 @@ from tests.support.hostile.ports import HTTP, PEERS, Port
 from tests.support.margins import Stopwatch, assert_below, baseline_cpu_seconds
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import statuses
-
-T = TypeVar("T")
 
 MAX_MIB = 128
 """Maximum growth of a node's peak memory in an attack, in MiB, besides its data (`docs/internals/mechanisms.md`)."""
@@ -56,7 +53,7 @@ class Attack:
         self._failure: BaseException | None = None
         self._reader = threading.Thread(target=self._read, daemon=True)
 
-    def __enter__(self) -> "Attack":
+    def __enter__(self) -> Attack:
         wait_until(lambda: connections(self._node) < 30, TIMEOUT_SECONDS, "the end of the previous attack")
         with open(f"/proc/{self._node.process.pid}/clear_refs", "w") as peak:
             # Writing 5 to clear_refs resets the process's peak memory (VmHWM).
@@ -159,7 +156,7 @@ def node_cpu_seconds(node: RunningNode) -> float:
     return time.clock_gettime((~node.process.pid << 3) | 2)
 
 
-def concurrently(count: int, act: Callable[[], T], seconds: float = TIMEOUT_SECONDS) -> list[T]:
+def concurrently[T](count: int, act: Callable[[], T], seconds: float = TIMEOUT_SECONDS) -> list[T]:
     """Calls `act` in `count` threads at once, and returns the results. Raises the first exception of any thread."""
     results: list[T] = []
     failures: list[BaseException] = []

@@ -86,7 +86,7 @@ class HostNode(RunningNode):
     Requests to it use that host's loopback.
     """
 
-    def __init__(self, network: "Network", host: int, environ: dict[str, str], python_flags: Sequence[str]) -> None:
+    def __init__(self, network: Network, host: int, environ: dict[str, str], python_flags: Sequence[str]) -> None:
         self.network = network
         self.host = host
         super().__init__(
@@ -186,7 +186,7 @@ class Network:
         self.dns_address = f"{self._prefix}1"
         self.dns = Dnsmasq(folder, (self._ip, "netns", "exec", self._hub), (self.dns_address,), 53)
 
-    def __enter__(self) -> "Network":
+    def __enter__(self) -> Network:
         with ExitStack() as on_error:
             on_error.callback(self._cleanup.close)
             self._add_namespace(self._hub)

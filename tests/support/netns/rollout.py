@@ -30,7 +30,7 @@ class Visits:
         self._thread = ThreadPoolExecutor(1)
         self._outcome = self._thread.submit(self._run)
 
-    def __enter__(self) -> "Visits":
+    def __enter__(self) -> Visits:
         return self
 
     def __exit__(self, *error: object) -> None:

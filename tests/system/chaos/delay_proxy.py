@@ -37,7 +37,7 @@ class DelayProxies:
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="delay proxies")
 
-    def __enter__(self) -> "DelayProxies":
+    def __enter__(self) -> DelayProxies:
         self._thread.start()
         for host in self._hosts:
             asyncio.run_coroutine_threadsafe(self._listen(host), self._loop).result()

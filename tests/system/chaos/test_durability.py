@@ -51,7 +51,7 @@ class Writer:
         try:
             while not self._stop.is_set() and self._write(connection):
                 self.acknowledged += 1
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass  # the node is gone
         finally:
             connection.close()

@@ -68,7 +68,7 @@ def _send(method: str, query: str, body: bytes | None = None) -> Response:
         connection.request(method, f"/map?{query}&timeout={CONFIRMATION_SECONDS}", body)
         response = connection.getresponse()
         status, confirmed = response.status, int(response.getheader("Gossip-Confirmed") or 0)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return Response(acknowledged=False)
     finally:
         connection.close()

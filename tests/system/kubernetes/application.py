@@ -127,7 +127,7 @@ class Application:
         self._begin = self._checked = 0
         """The number of notes before the current map, and of those that were checked."""
 
-    def __enter__(self) -> "Application":
+    def __enter__(self) -> Application:
         kubectl("create", "namespace", self.namespace)
         notebook = list(yaml.safe_load_all(NOTEBOOK))
         notebook[-1]["spec"]["containers"][0]["command"] = ["python", "-c", PROGRAM, "notebook"]

@@ -339,7 +339,7 @@ class Traffic:
         self._pool = ThreadPoolExecutor(1)
         self._outcome = self._pool.submit(self._run)
 
-    def __enter__(self) -> "Traffic":
+    def __enter__(self) -> Traffic:
         return self
 
     def __exit__(self, *error) -> None:

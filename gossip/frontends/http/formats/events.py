@@ -38,7 +38,7 @@ The whole change log fits, unless its JSON takes more than twice the size of the
 _EVENT_ID = re.compile(r"([0-9a-f]{16})-([0-9]{1,18})")
 
 
-Wake = Callable[[int], object]
+type Wake = Callable[[int], object]
 """Wakes a sleeping watcher. It gets a sequence number up to which no change concerns the watcher."""
 
 

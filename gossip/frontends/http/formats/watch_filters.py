@@ -28,7 +28,7 @@ class WatchFilter(NamedTuple):
                 yield name, name in prefixes
 
 
-_Index = dict[bytes, set[WatchFilter]]
+type _Index = dict[bytes, set[WatchFilter]]
 
 
 class FilterIndex:

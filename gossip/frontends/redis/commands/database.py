@@ -38,17 +38,17 @@ class Database:
         self.excerpt = excerpt
         """The excerpt that stands in for the collection of the current command's key (`series.py`), if any."""
 
-    def select(self, number: bytes) -> "Database":
+    def select(self, number: bytes) -> Database:
         """Returns the database that the argument of SELECT names. Raises CommandError unless that is 0 to 15."""
         if not 0 <= parse_integer(number) < DATABASES:
             raise CommandError("ERR DB index is out of range")
         return Database(self.keyspace, self.metrics, int(number))
 
-    def on(self, keyspace: Keyspace) -> "Database":
+    def on(self, keyspace: Keyspace) -> Database:
         """Returns the database with the same number on another keyspace, such as the draft of an atomic command."""
         return self if keyspace is self.keyspace else Database(keyspace, self.metrics, self.number)
 
-    def with_excerpt(self, excerpt: Excerpt) -> "Database":
+    def with_excerpt(self, excerpt: Excerpt) -> Database:
         """Returns the same database for one command, which reads and changes `excerpt` in place of its collection."""
         return Database(self.keyspace, self.metrics, self.number, excerpt)
 

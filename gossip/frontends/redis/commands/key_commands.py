@@ -50,7 +50,7 @@ from gossip.store.entries.collection import encoded_bytes
 from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
 from gossip.store.entries.work import Work
 
-Handler = Callable[..., Reply]
+type Handler = Callable[..., Reply]
 
 _SECOND_ARG, _FIRST_TWO_ARGS, _LATER_ARGS = slice(1, 2), slice(2), slice(1, None)
 _NO_FIELDS, _THIRD_ARG, _FIRST_OF_PAIRS = slice(0), slice(2, 3), slice(1, None, 2)

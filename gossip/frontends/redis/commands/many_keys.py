@@ -18,7 +18,7 @@ from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.value_types import STRING
 
-Names = Sequence[bytes]
+type Names = Sequence[bytes]
 
 
 def mget(database: Database, *names: bytes) -> Reply:

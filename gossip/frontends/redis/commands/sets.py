@@ -105,7 +105,7 @@ def _as_fields(members: Iterable[bytes]) -> dict[bytes, bytes]:
 
 # Combining several sets
 
-Operation = Callable[[Sequence[Fields]], Fields]
+type Operation = Callable[[Sequence[Fields]], Fields]
 """Combines one or more sets into one."""
 
 

@@ -73,7 +73,7 @@ class RankQuery(NamedTuple):
     is_descending: bool = False
 
     @classmethod
-    def parse(cls, first: bytes, last: bytes) -> "RankQuery":
+    def parse(cls, first: bytes, last: bytes) -> RankQuery:
         """Returns the ascending query for two arguments. Raises CommandError."""
         return cls(parse_integer(first), parse_integer(last))
 
@@ -96,7 +96,7 @@ class ScoreQuery(NamedTuple):
     """A negative number means no limit."""
 
     @classmethod
-    def parse(cls, low: bytes, high: bytes) -> "ScoreQuery":
+    def parse(cls, low: bytes, high: bytes) -> ScoreQuery:
         """Returns the ascending query for two arguments. Raises CommandError."""
         return cls(_parse_bound(low), _parse_bound(high))
 
@@ -109,7 +109,7 @@ class ScoreQuery(NamedTuple):
         return found.part(self.skipped, len(found) if self.limit < 0 else self.skipped + self.limit)
 
 
-Query = RankQuery | ScoreQuery
+type Query = RankQuery | ScoreQuery
 
 
 class RangeSyntax(NamedTuple):

@@ -14,12 +14,12 @@ from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 from gossip.net.blocking import may_block
 from gossip.store.entries.work import MAX_SHORT_WORK, Work, is_slow_work
 
-Args = Sequence[bytes]
+type Args = Sequence[bytes]
 """A command's arguments, without its name."""
-Sizes = Callable[[Args, Callable[[bytes], int]], Iterable[tuple[bytes, int]]]
+type Sizes = Callable[[Args, Callable[[bytes], int]], Iterable[tuple[bytes, int]]]
 """Returns (key, most bytes of its value) for each value that a command may make larger. It gets the command's
 arguments, and a function that returns the bytes of a key's value before the command."""
-Estimate = Callable[[Database, Args], int]
+type Estimate = Callable[[Database, Args], int]
 
 ANY_NUMBER = MAX_ARGS
 """The maximum number of arguments for a command that takes any number of them: the parser's own limit."""

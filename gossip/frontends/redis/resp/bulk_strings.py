@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain
+from typing import override
 
 from gossip.bounded import BoundedDict
 from gossip.frontends.connection.output import Chunk, Deferred, coalesce
@@ -108,6 +109,7 @@ class HashReply(StoredStrings):
     def __init__(self, fields: Fields) -> None:
         super().__init__(fields, NAMES_AND_VALUES)
 
+    @override
     def _encode_resp3(self) -> tuple[bytes, Chunk]:
         return b"%%%d\r\n" % len(self._fields), self._strings()
 
@@ -120,6 +122,7 @@ class SetReply(StoredStrings):
     def __init__(self, members: Fields) -> None:
         super().__init__(members, NAMES)
 
+    @override
     def _encode_resp3(self) -> tuple[bytes, Chunk]:
         return b"~%d\r\n" % len(self._fields), self._strings()
 
@@ -133,6 +136,7 @@ class StoredPairs(StoredStrings):
         super().__init__(fields, NAMES_AND_VALUES)
         self._resp3_length = self.length + len(fields) * len(_PAIR_HEADER)
 
+    @override
     def _encode_resp3(self) -> tuple[bytes, Chunk]:
         return b"*%d\r\n" % len(self._fields), self._chunk(self._pairs(), self._resp3_length)
 
@@ -167,6 +171,7 @@ class ScoredMembers(StoredPairs):
         for length, count in lengths.items():
             self._resp3_length -= count * (len(_string_start(length)) - len(_DOUBLE_START))
 
+    @override
     def _value_start(self, length: int) -> bytes:
         return _DOUBLE_START
 

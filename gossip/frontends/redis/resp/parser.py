@@ -5,7 +5,7 @@ Invariant: an oversized request is skipped to its end by its length prefixes, so
 
 import re
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from gossip.frontends.connection.cross_protocol import USE_OTHER_PORT, is_request_line
 from gossip.frontends.connection.parser import ForeignProtocol, NeedsMemory, Parser, ProtocolError, Reading
@@ -50,7 +50,7 @@ class OversizedCommand(NamedTuple):
     """The arguments, with None for each that is too long. Empty if the command as a whole is too long."""
 
 
-Request = list[bytes] | OversizedCommand
+type Request = list[bytes] | OversizedCommand
 """A parsed command, as its name followed by its arguments, or a command that was skipped for its size."""
 
 
@@ -87,7 +87,8 @@ class RedisParser(Parser[Request]):
         self._max_command_bytes = max_command_bytes
         self._is_authenticated = is_authenticated
 
-    def _parse(self) -> Generator[Request | NeedsMemory | None, None, None]:
+    @override
+    def _parse(self) -> Generator[Request | NeedsMemory | None]:
         max_lines = _MAX_SPLIT_LINES
         while True:
             while not self._begin_command():

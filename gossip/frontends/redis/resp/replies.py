@@ -4,7 +4,7 @@ Command handlers return a `Reply`, a plain Python object, and `encode_for_sendin
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from gossip.atomic.errors import AtomicFailed, KeysBusy, KeysChanging, OutOfTime, TooManyKeys
 from gossip.frontends.connection.output import SHARED_BYTES, Chunk, coalesce
@@ -143,7 +143,7 @@ class EncodedReply(tuple[Chunk, ...]):
     """A reply that is in RESP already, as chunks that are sent unchanged."""
 
 
-Reply: TypeAlias = (
+type Reply = (
     bytes | float | CommandError | StoredStrings | EncodedReply | Sequence["Reply"] | Mapping[bytes, "Reply"] | None
 )
 """A reply before encoding: a bulk string, integer, double, error, array, map (a flat array in RESP2) or null."""

@@ -57,7 +57,7 @@ class _Pool:
             self._idle.put(None)
 
     @contextmanager
-    def lend(self, wait_seconds: float) -> Iterator["Interpreter"]:
+    def lend(self, wait_seconds: float) -> Iterator[Interpreter]:
         """Lends out an interpreter. Raises TooManyScripts if none is idle within `wait_seconds`.
 
         Raises NeedsThread if none is idle now, and this thread may not wait.
@@ -157,8 +157,8 @@ class ScriptEngine:
     def run(
         self,
         script: Script,
-        keys_and_args: "KeysAndArgs",
-        run_command: "RunCommand",
+        keys_and_args: KeysAndArgs,
+        run_command: RunCommand,
         is_resp3: bool,
         budget: Budget,
         seed: int = 0,
@@ -191,18 +191,18 @@ class ScriptEngine:
                 if budget.end_script() > MAX_BRIEF_SECONDS or is_slow:
                     self._slow_until[script.sha] = time.monotonic() + SLOW_FOR_SECONDS
 
-    def _was_large(self, script: Script, keys_and_args: "KeysAndArgs") -> bool:
+    def _was_large(self, script: Script, keys_and_args: KeysAndArgs) -> bool:
         if not self._large_until:
             return False
         return self._large_until.get(_hash_call(script, keys_and_args), 0.0) > time.monotonic()
 
 
-def _hash_call(script: Script, keys_and_args: "KeysAndArgs") -> int:
+def _hash_call(script: Script, keys_and_args: KeysAndArgs) -> int:
     keys, args = keys_and_args
     return hash((script.sha, *keys, *args))
 
 
-def _new_interpreter(max_bytes: int) -> "Interpreter":
+def _new_interpreter(max_bytes: int) -> Interpreter:
     try:
         from gossip.frontends.redis.scripts.interpreter import Interpreter
     except ImportError as error:

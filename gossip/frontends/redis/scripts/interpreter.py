@@ -27,10 +27,10 @@ from gossip.observability.near_limit import Limit
 _MAX_KEPT_BYTES = 2**20
 """An interpreter that holds more bytes than this between two scripts, mostly compiled scripts, is not used again."""
 
-KeysAndArgs = tuple[Sequence[bytes], Sequence[bytes]]
+type KeysAndArgs = tuple[Sequence[bytes], Sequence[bytes]]
 """The values of a script's `KEYS` and `ARGV`."""
 
-RunCommand = Callable[[Sequence[bytes]], Reply]
+type RunCommand = Callable[[Sequence[bytes]], Reply]
 """Runs a command for a script, given as name and arguments, and returns its reply. An exception stops the script."""
 
 log = logging.getLogger("gossipcar.serving")

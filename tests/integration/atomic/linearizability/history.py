@@ -32,12 +32,12 @@ class Operation(NamedTuple):
     """The number of the client's earlier commands. It orders a pipeline, whose commands have the same start."""
     port: int = 0
 
-    def precedes(self, other: "Operation") -> bool:
+    def precedes(self, other: Operation) -> bool:
         """Returns whether this operation must take effect before `other`."""
         is_sent_before = self.client == other.client and self.position < other.position
         return self.outcome is Outcome.ANSWERED and (self.end < other.start or is_sent_before)
 
-    def overlaps(self, other: "Operation") -> bool:
+    def overlaps(self, other: Operation) -> bool:
         return not self.precedes(other) and not other.precedes(self)
 
     def __str__(self) -> str:

@@ -63,7 +63,7 @@ class _Arguments:
     def ttl(self) -> str:
         return str(self._ttls[-1])
 
-    def draw(self, choices: "Callable[[_Arguments], list[Command]]") -> Command:
+    def draw(self, choices: Callable[[_Arguments], list[Command]]) -> Command:
         """Returns one of the choices. There are few TTLs, so only the chosen command uses one up."""
         command = self.choice(choices(self))
         if self.ttl() in str(command):

@@ -1,7 +1,6 @@
 """Arbitrary bytes from clients give requests or HttpErrors, never another exception."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -11,8 +10,6 @@ from gossip.net.http.parser import parse_head
 from gossip.net.http.response import HttpError
 from gossip.net.limits import Limits
 from tests.unit.fuzz_targets import read_requests
-
-T = TypeVar("T")
 
 tokens = st.sampled_from(
     [b"GET", b"PUT", b" ", b" ", b"/", b"/map?k=a", b"*", b"http://h/p", b"HTTP/1.1", b"HTTP/1.0", b"HTTP/2.0", b"\r\n",
@@ -51,7 +48,7 @@ chunks = st.lists(
 ).map(b"".join)
 
 
-def attempt(act: Callable[[], T]) -> T | HttpError:
+def attempt[T](act: Callable[[], T]) -> T | HttpError:
     """Return the result, or the HttpError that was raised. Any other exception fails the test."""
     try:
         return act()
