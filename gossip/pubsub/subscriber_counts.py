@@ -75,9 +75,8 @@ class SubscriberCounts:
         self._bridge = bridge
         self._clock = store.clock
         self._count_local = count_local
-        self.max_query_bytes = bridge.batches.max_bytes - 1
-        """Limit on the items of this node's queries together. 0.15 takes a notice of exactly a batch's size for a
-        truncated one."""
+        self.max_query_bytes = bridge.batches.max_bytes
+        """Limit on the items of this node's queries together."""
         self.max_bytes = min(MAX_NOTICE_BYTES, store.limits.value_bytes)
         """Size at which this node truncates its notice."""
         self._queries: dict[bytes, _Query] = {}

@@ -54,7 +54,7 @@ class Content:
     def digest(self) -> str:
         """Identifies the keys and values, whatever their order and the file's format.
 
-        It covers a folder's values as typed, as in 0.15. With two digests for one folder, a starting pod would apply
+        It covers a folder's values as typed, as in 0.16. With two digests for one folder, a starting pod would apply
         that folder again, and so undo each `put`.
         """
         hashed = hashlib.sha256()

@@ -9,8 +9,6 @@ Invariants:
 - A change by hand lasts until another file is applied, or until it expires.
 - The file's value then takes the timestamp just after the expired write. So it undoes no later write or delete that
   this node has missed, as in a partition, and all nodes make the same entry.
-- A node of 0.15 writes a folder's flag as typed, such as `off # until May`. The flag's value follows in the same way.
-  That entry is later than the receipt, so 0.15 takes it for a write by hand, and leaves it alone.
 - Only keys that differ are written, so an idle cluster writes nothing.
 - The receipt is dated after its keys. So if nodes apply different files at once, the receipt that wins is later than
   the other file's keys, which are then restored.
@@ -156,10 +154,9 @@ class ManagedPrefix:
         return max(min(receipt.applied_at, entry.stamp if entry else 0), REVISED_SEED_TIME)
 
     def _restore(self, receipt: Receipt) -> None:
-        until = self._applied_at(receipt)
         for key in [*self.differing]:
-            self._replace_in_place(key, until)
-        if self._write_keys(filterfalse(self._is_renewed, self.differing), until):
+            self._replace_if_lapsed(key)
+        if self._write_keys(filterfalse(self._is_renewed, self.differing), self._applied_at(receipt)):
             self._write_receipt(receipt)
 
     def _is_renewed(self, key: bytes) -> bool:
@@ -169,18 +166,12 @@ class ManagedPrefix:
             return False
         return has_revision(entry.attributes) or 0 < seed.expires_at < entry.expires_at
 
-    def _replace_in_place(self, key: bytes, applied_at: UnixMicros) -> None:
-        """Gives the key the file's value, with the next timestamp, if its entry has lapsed or has 0.15's spelling."""
+    def _replace_if_lapsed(self, key: bytes) -> None:
+        """Gives the key the file's value, with the next timestamp, if its entry has lapsed."""
         seed, entry = self._wanted(key), self._store.get_stored(key)
-        if not (seed and entry):
+        if not (seed and entry and self._has_lapsed(key, entry)):
             return
-        if self._is_as_typed(key, entry):
-            stamp = max(entry.stamp, applied_at) + 1
-        elif self._has_lapsed(key, entry):
-            stamp = entry.stamp + 1
-        else:
-            return
-        if self._store.merge([(key, Entry(stamp, RESTORED_ORIGIN, seed.value, seed.attributes))]).refused:
+        if self._store.merge([(key, Entry(entry.stamp + 1, RESTORED_ORIGIN, seed.value, seed.attributes))]).refused:
             self.refused.add(key)
         elif not self._differs(key):
             self.differing.discard(key)
@@ -188,9 +179,6 @@ class ManagedPrefix:
     def _has_lapsed(self, key: bytes, entry: Entry) -> bool:
         """Returns whether the key's value has expired or was evicted. A delete doesn't count."""
         return not self._store.get(key) and (0 < entry.expires_at <= self._store.clock.wall() or entry.is_evictable)
-
-    def _is_as_typed(self, key: bytes, entry: Entry) -> bool:
-        return key in self._content.as_typed and file_fields(entry) == (self._content.as_typed[key], 0, b"")
 
     def _write_keys(self, keys: Iterable[bytes], until: UnixMicros) -> int:
         """Makes the keys equal the file, except those written after `until`. Returns how many it changed."""

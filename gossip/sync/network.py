@@ -6,7 +6,7 @@ from gossip.context import Context
 from gossip.parsing.address import Address
 from gossip.security.credentials import Credentials
 from gossip.store.layer import store_limits
-from gossip.sync.bootstrap.restraint import ask_map_size
+from gossip.sync.bootstrap.map_size import scrape_map_size
 from gossip.sync.peers.admission import fetch_token_hash, new_claim
 from gossip.sync.peers.discovery import find_ready_pods, find_sources, known_peers
 from gossip.sync.peers.readiness import ask_foreign_map, ask_readiness
@@ -35,6 +35,6 @@ class Network:
         dialer = self.transport.dialer
         get_with_tls = partial(get, dialer) if dialer.uses_tls else None
         self.ask_readiness = partial(ask_readiness, settings, get_plain)
-        self.ask_map_size = partial(ask_map_size, dialer)
+        self.scrape_map_size = partial(scrape_map_size, dialer)
         self.ask_foreign_map = partial(ask_foreign_map, settings, get_plain, get_with_tls)
         self.ask_token_hash = fetch_token_hash

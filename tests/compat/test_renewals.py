@@ -1,4 +1,4 @@
-"""Renewals among three real pods with a peer secret, also where the peers are of 0.15."""
+"""Renewals among three real pods with a peer secret, also where the peers are of the previous release."""
 
 import random
 import re
@@ -11,14 +11,14 @@ import requests
 from gossip.sync.push.renewals import JUST_WRITTEN_SECONDS
 from tests.support.deployment import Deployment
 from tests.support.nodes import ROOT, wait_until
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
 
 HOUR = 3600
 LONG = random.Random(1).randbytes(1_000_000)
 
 
-@pytest.fixture(scope="module", params=["0.15.0", "this release"])
+@pytest.fixture(scope="module", params=[PREVIOUS_RELEASE, "this release"])
 def pods(request, tmp_path_factory):
     """Pods of which the first one runs this release."""
     root = ROOT if request.param == "this release" else check_out(request.param, tmp_path_factory)

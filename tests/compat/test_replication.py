@@ -9,13 +9,8 @@ from tests.support.authority import Authority
 from tests.support.cluster import authentication_failures, peers_flag
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
-from tests.support.releases import check_out, releases_to_test
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
-
-
-def pytest_generate_tests(metafunc):
-    if "version" in metafunc.fixturenames:
-        metafunc.parametrize("version", releases_to_test(metafunc.config))
 
 
 def acks_of_write(node, key):
@@ -24,7 +19,7 @@ def acks_of_write(node, key):
 
 
 @pytest.mark.parametrize("security", ["open", "secret", "TLS"])
-def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tmp_path, tmp_path_factory):
+def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(security, tmp_path, tmp_path_factory):
     (tmp_path / "secret").write_text("a secret of 25 bytes here")
     authority = Authority(tmp_path / "authority")
     authority.issue()
@@ -33,7 +28,7 @@ def test_acked_writes_are_at_an_old_and_a_new_peer_at_once(version, security, tm
         "secret": [f"--peer-secret-file={tmp_path}/secret"],
         "TLS": [*authority.flags(), "--health-port=0"],
     }[security]
-    ports, roots = free_ports(3), (ROOT, ROOT, check_out(version, tmp_path_factory))
+    ports, roots = free_ports(3), (ROOT, ROOT, check_out(PREVIOUS_RELEASE, tmp_path_factory))
     with ExitStack() as stack:
         writer, new, old = nodes = [
             stack.enter_context(RunningNode(peers_flag(ports), *flags, "--redis-port=0", root=root, peer_port=port))

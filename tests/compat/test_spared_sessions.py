@@ -1,10 +1,10 @@
-"""On three pods with default settings, a growing cache evicts no session, and nodes of 0.15 evict what ours evict."""
+"""On three pods with default settings, a growing cache evicts no session, also beside the previous release."""
 
 import pytest
 
 from tests.support.deployment import Deployment
-from tests.support.nodes import wait_until
-from tests.support.releases import check_out
+from tests.support.nodes import ROOT, wait_until
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
 
 pytestmark = pytest.mark.independent
@@ -65,21 +65,14 @@ def test_map_full_of_sessions_evicts_the_oldest_for_new_sessions_and_cache_entri
         assert kept(pods, asked) == asked[400:]
 
 
-def test_pods_agree_through_a_rollout_from_0_15_and_back(tmp_path_factory):
-    old_code = check_out("0.15.0", tmp_path_factory)
-    with Deployment(SMALL_MAP, root=old_code) as pods:
-        pods.upgrade()
-        for number in range(3):
-            write(pods, SESSIONS, 300)
-            turn_cache_over(pods, number)
-            assert kept(pods, SESSIONS) == [], "a cluster has the guarantees of its oldest node"
-            with pods.replaced(number):
-                pass
+def test_sessions_outlast_a_growing_cache_through_an_upgrade_and_a_rollback(tmp_path_factory):
+    previous = check_out(PREVIOUS_RELEASE, tmp_path_factory)
+    with Deployment(SMALL_MAP, root=previous) as pods:
         write(pods, SESSIONS, 300)
-        wait_until(lambda: all(float(node.stats()["sessionFill"]) < 1 for node in pods.nodes), what="sparing")
-        turn_cache_over(pods, "new")
-        pods.reconfigure(SMALL_MAP, root=old_code)
-        with pods.replaced(0):
-            assert kept(pods, SESSIONS) == SESSIONS
-        write(pods, [f"page:last:{number}" for number in range(40)], 2_000)
-        assert kept(pods, ["page:last:0", "page:last:39"]) == ["page:last:0", "page:last:39"]
+        for name, root in ("upgrade", ROOT), ("rollback", previous):
+            pods.reconfigure(SMALL_MAP, root=root)
+            for number in range(3):
+                with pods.replaced(number):
+                    turn_cache_over(pods, f"{name}-{number}")
+                first, last = f"page:{name}-{number}:0", f"page:{name}-{number}:399"
+                assert kept(pods, [*SESSIONS, first, last]) == [*SESSIONS, last]

@@ -88,7 +88,7 @@ class FakeNetwork:
     def _nothing(self, _):
         return None
 
-    ask_map_size = ask_foreign_map = ask_token_hash = relay = _nothing
+    scrape_map_size = ask_foreign_map = ask_token_hash = relay = _nothing
 
 
 def sync_layer(store, network, now, rng=None, **settings) -> SyncLayer:

@@ -6,8 +6,6 @@ too little room. Beyond it, all cache entries are evicted in LRU order, so the o
 A spared session is an ordinary cache entry. So sparing changes no reply to a write, and nothing about a flush.
 """
 
-from collections.abc import Iterable
-
 from gossip.observability.near_limit import WARN_FROM
 from gossip.store.retention.capacity import Capacity
 from gossip.store.retention.lru_index import LruIndex
@@ -36,14 +34,11 @@ class SessionSparing:
         self._lru = lru
         self._capacity = capacity
         self._is_enabled = is_enabled
-        self._nodes_of_0_15: frozenset[int] = frozenset()
-        """The peers that don't know the non-session watermark. They would keep the entries that this node has evicted,
-        and so miss their deletes. So nothing is spared beside them."""
 
     @property
     def allowance(self) -> float:
         """The fraction of the map up to which sessions are spared now; 0 if they are not spared at all."""
-        if not self._is_enabled or self._nodes_of_0_15:
+        if not self._is_enabled:
             return 0.0
         return session_allowance(self._capacity.unevictable_fill())
 
@@ -68,8 +63,6 @@ class SessionSparing:
         """
         if min(self.fill, self._capacity.fill()) <= WARN_FROM:
             return ""
-        if self._nodes_of_0_15:
-            return "the map is nearly full, and spares no sessions while a node of 0.15 runs: finish the rollout"
         if self.allowance < MAX_SESSION_SHARE:
             return (
                 f"values that can't be evicted take {self._capacity.unevictable_fill():.0%} of the map, and leave "
@@ -79,13 +72,3 @@ class SessionSparing:
             f"the map is nearly full, and sessions take {self.fill:.0%} of their room: raise MAX_STORE_BYTES on all "
             "nodes, shorten their TTL, or store none for anonymous visitors"
         )
-
-    def on_node_of_0_15(self, node_id: int) -> None:
-        """Notes a message from a peer that lacks the non-session watermark."""
-        if node_id not in self._nodes_of_0_15:
-            self._nodes_of_0_15 |= {node_id}
-
-    def on_membership(self, running: Iterable[object]) -> None:
-        """Forgets the peers of 0.15 whose node IDs are not among those `running`."""
-        if self._nodes_of_0_15:
-            self._nodes_of_0_15 = self._nodes_of_0_15.intersection(running)

@@ -44,9 +44,9 @@ def test_example_messages_are_what_nodes_send() -> None:
 
     assert caller.sync_with(send).in_sync
     opening, want, entry, end = sent
-    header_bytes, metadata_bytes = 49 + len("gossipcar"), 92
+    header_bytes, metadata_bytes = 49 + len("gossipcar"), 98
     assert example_bytes() == [opening, *(message[header_bytes:-metadata_bytes] for message in (want, entry))]
-    assert (len(opening), len(end)) == (186, header_bytes + metadata_bytes)
+    assert (len(opening), len(end)) == (192, header_bytes + metadata_bytes)
 
 
 def test_example_delta_is_right() -> None:

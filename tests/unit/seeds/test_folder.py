@@ -123,14 +123,6 @@ def test_keys_that_are_no_flags_keep_their_quotes_and_comments(tmp_path):
     assert load(tmp_path, SEED_PREFIX="config/") == ({"config/a": b'"false"', "config/b": b"5 # five"}, [])
 
 
-def test_text_that_0_15_writes_from_the_same_folder_becomes_the_flag_but_a_put_stays(tmp_path):
-    mount_config_map(tmp_path, {"a": b'"false"', "b": b"5 # five"})
-    node = Node(tmp_path)
-    node.api.put("/map/flags/a", b'"false"')
-    node.api.put("/map/flags/b", b"6 # six")
-    assert node.flags() == {"a": False, "b": "6 # six"}
-
-
 def test_hidden_files_are_no_keys_and_a_subfolder_is_named(tmp_path):
     write_files(
         tmp_path, {".hidden": b"1", "a~": b"1", "a": b"False\n", "theme.json": b'{"a": 1}', "deploy.env": b"prod"}

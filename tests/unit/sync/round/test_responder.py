@@ -61,7 +61,8 @@ def test_entries_of_a_sync_are_merged_but_not_relayed(node: Node) -> None:
 
 def test_id_question_gets_statistics_and_adds_no_peer(node: Node) -> None:
     answer = node.answer(id_question("test", 2, NOON), host="10.0.0.2")
-    assert (answer.sender.node_id, answer.stats, node.peers.view().known) == (1, b"name=one\n", [PEER])
+    assert (answer.sender.node_id, node.peers.view().known) == (1, [PEER])
+    assert answer.stats == b"maxStoreBytes=67108864\nunevictableBytes=0\nunevictableEntries=0\nname=one\n"
     answer = node.answer(make_protocol(make_store(2)).ping_message(), host="10.0.0.2")
     assert (answer.stats, len(node.peers.view().known)) == (b"", 2)
 
