@@ -48,7 +48,7 @@ jobs:
       - run: .ci/run ${FORM:+"$FORM"} "$STAGE"
         env:
           STAGE: ${{ matrix.stage }}
-          FORM: ${{ (github.event_name == 'schedule' || startsWith(github.ref, 'refs/tags/v')) && '--release' || '' }}
+          FORM: ${{ github.event_name == 'schedule' && '--nightly' || startsWith(github.ref, 'refs/tags/v') && '--release' || '' }}
 
   # Shows what the next .ci/pin would break. No other job takes unpinned packages, and none waits for this one.
   newest:

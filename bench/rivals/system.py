@@ -54,7 +54,7 @@ class System(ABC):
         """Repeats a request until it succeeds, and returns whether that happened within `seconds`."""
         deadline = perf_counter() + seconds
         while perf_counter() < deadline:
-            with suppress(asyncio.TimeoutError, BadReply, *self._errors):
+            with suppress(TimeoutError, BadReply, *self._errors):
                 await asyncio.wait_for(request(), ATTEMPT_SECONDS)
                 return True
             await asyncio.sleep(RETRY_PAUSE_SECONDS)

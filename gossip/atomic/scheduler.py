@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import batched
 from typing import Any
 
 from gossip.atomic.coordinator import (
@@ -394,8 +395,7 @@ class Scheduler:
         """Makes the remaining deletes as plain writes, as DEL does if it can't reserve its keys. Blocks."""
         try:
             with suppress(WriteRefused):  # the node is stopping, and the job is unconfirmed already
-                for start in range(0, len(deletes.remaining), MAX_BATCH_KEYS):
-                    keys = deletes.remaining[start : start + MAX_BATCH_KEYS]
+                for keys in batched(deletes.remaining, MAX_BATCH_KEYS):
                     with self.node.isolate(keys):
                         self.node.store.delete(keys)
         finally:

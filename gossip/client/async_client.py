@@ -7,7 +7,7 @@ import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
-from typing import Any, override
+from typing import Any, Self, override
 
 from .background import Callback, EventStream, MirroredKeys
 from .client import drive
@@ -79,13 +79,11 @@ async def _abort_at_the_end(transport: asyncio.WriteTransport) -> AsyncGenerator
 async def within[T](seconds: float, awaited: Awaitable[T]) -> T:
     """Returns the result of `awaited`, or raises TimeoutError after `seconds`.
 
-    Replaces `asyncio.wait_for`, which before Python 3.12 swallows a cancellation that coincides with the result.
+    Unlike `asyncio.timeout`, it returns a result that came in time while the application blocked the event loop.
     """
     task, loop, expired = asyncio.current_task(), asyncio.get_running_loop(), False
     assert task
-    # From Python 3.11 on, a task counts its cancellations, which distinguishes a timeout from an outside `cancel()`.
-    cancels_before = task.cancelling() if hasattr(task, "cancelling") else 0
-
+    cancels_before = task.cancelling()  # the count tells a timeout from an outside `cancel()`
     timer: asyncio.Handle
 
     def expire() -> None:
@@ -94,7 +92,7 @@ async def within[T](seconds: float, awaited: Awaitable[T]) -> T:
         task.cancel()
 
     def expire_soon() -> None:
-        # If the application has blocked the event loop, a result that came in time is still waiting. It goes first.
+        # One more turn of the loop lets a waiting result go first.
         nonlocal timer
         timer = loop.call_soon(expire)
 
@@ -102,10 +100,8 @@ async def within[T](seconds: float, awaited: Awaitable[T]) -> T:
     try:
         return await awaited
     except asyncio.CancelledError:
-        if expired:
-            cancels_left = task.uncancel() if hasattr(task, "uncancel") else 0
-            if cancels_left <= cancels_before:
-                raise TimeoutError("timed out") from None
+        if expired and task.uncancel() <= cancels_before:
+            raise TimeoutError("timed out") from None
         raise
     finally:
         timer.cancel()
@@ -360,7 +356,7 @@ class AsyncEvents[T](AsyncIterator[T]):
         """Whether the iteration has ended."""
         return self._stream.closed
 
-    async def __aenter__[Stream: AsyncEvents[Any]](self: Stream) -> Stream:
+    async def __aenter__(self) -> Self:
         """Starts the stream. Raises NotReachable or RequestRefused."""
         await self._stream.open()
         return self

@@ -10,11 +10,10 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping  # noqa: F401
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import ExitStack, suppress
-from datetime import timedelta  # noqa: F401
 from functools import partial, update_wrapper
-from typing import Any, ClassVar, Concatenate, override
+from typing import Any, ClassVar, Concatenate, Self, override
 
 from .background import Callback, EventStream, MirroredKeys
 from .callbacks import NEEDS_ASYNC_CLIENT, refuse_coroutine_function
@@ -25,7 +24,7 @@ from .keeper import Keeper
 from .node_warnings import OnWarning
 from .operations import Operations, target
 from .processes import PerProcess
-from .results import Entry, Event, Imported, ManyWritten, Message, RateLimit, Written, parse_message  # noqa: F401
+from .results import Event, Message, parse_message
 from .wording import as_method_of
 
 _CLOSE_SECONDS = 1.0
@@ -35,9 +34,8 @@ _CLOSE_SECONDS = 1.0
 def _described_as[**P, T](operation: Callable[..., object]) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Returns a decorator that gives a blocking method the name, docstring and signature of a coroutine method.
 
-    Unlike `functools.wraps`, it leaves no `__wrapped__`. From Python 3.13 on, `Mock(spec=Client)` follows that
-    attribute, and would return coroutines. So `get_type_hints` looks the annotations up in this module, which imports
-    their names for that.
+    Unlike `functools.wraps`, it leaves no `__wrapped__`. `Mock(spec=Client)` follows that attribute, and would return
+    coroutines.
     """
 
     def describe(method: Callable[P, T]) -> Callable[P, T]:
@@ -88,7 +86,7 @@ async def _next_of[T](results: AsyncIterator[T]) -> T:
 class Closing:
     """Mixin that makes a class a context manager, which calls `close()` at the end of the `with` block."""
 
-    def __enter__[T](self: T) -> T:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

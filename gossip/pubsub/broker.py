@@ -20,7 +20,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import groupby
+from itertools import batched, groupby
 from operator import attrgetter
 
 from gossip.clock import MICROS, MonotonicMicros
@@ -287,13 +287,12 @@ class Broker:
         """Ends a subscriber's subscriptions, given as (name, is_pattern). A subscriber may call this from within its
         callback."""
         # The subscriptions are copied, because another thread may change the caller's collection.
-        ending = list(subscriptions)
-        for start in range(0, len(ending), _UNSUBSCRIBE_CHUNK):
-            if start:
+        for number, ending in enumerate(batched(list(subscriptions), _UNSUBSCRIBE_CHUNK)):
+            if number:
                 # Yields the GIL, so that waiting threads get the lock. Releasing the lock alone doesn't ensure that.
                 time.sleep(0)
             with self._lock:
-                for name, is_pattern in ending[start : start + _UNSUBSCRIBE_CHUNK]:
+                for name, is_pattern in ending:
                     self.unsubscribe(name, subscriber, is_pattern)
 
     # Counting subscriptions

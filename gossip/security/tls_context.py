@@ -1,7 +1,7 @@
 """TLS contexts whose sockets fail independently of each other.
 
-OpenSSL keeps one queue of errors per thread. After a failed write, Python 3.13 leaves the system's error in that queue,
-and raises it again whenever another TLS socket of the thread would block.
+OpenSSL keeps one queue of errors per thread. After a failed write, Python (3.14 and 3.15) leaves the system's error in
+that queue, and raises it again whenever another TLS socket of the thread would block.
 """
 
 import ssl

@@ -21,7 +21,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from itertools import compress, islice
+from itertools import batched, compress
 from typing import NamedTuple
 from zlib import crc32
 
@@ -370,8 +370,7 @@ class Table:
 
         Takes the lock for each batch, and releases it in between.
         """
-        source = iter(items)
-        while batch := list(islice(source, size)):
+        for batch in map(list, batched(items, size)):
             with self.lock:
                 handle(batch)
             self.hooks.after_change()

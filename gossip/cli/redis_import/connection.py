@@ -212,7 +212,7 @@ def _pipelines(commands: Sequence[Command]) -> Iterator[tuple[int, bytearray]]:
 
 def _tls_context(tls: Tls) -> ssl.SSLContext:
     """Raises WrongUsage if a file can't be used."""
-    # Unlike `create_default_context` in Python 3.13, this accepts the private CAs that `redis-cli` accepts.
+    # Unlike `create_default_context`, this accepts the private CAs that `redis-cli` accepts.
     context = new_context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = tls.checks_hostname
     context.verify_mode = ssl.CERT_REQUIRED if tls.verifies else ssl.CERT_NONE

@@ -132,7 +132,7 @@ def delete_prefix(services: ApiServices, request: Request) -> Response:
         keys = itertools.islice(write.replica.sorted_keys(prefix, after.encode(), LOCK_BATCH_SIZE), limit)
         deleted = seen = 0
         last = b""
-        while batch := list(itertools.islice(keys, LOCK_BATCH_SIZE)):
+        for batch in itertools.batched(keys, LOCK_BATCH_SIZE):
             deleted += keyspace.delete(batch)
             seen += len(batch)
             last = batch[-1]

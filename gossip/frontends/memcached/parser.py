@@ -13,6 +13,7 @@ Invariants:
 import re
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
+from itertools import batched
 from typing import NamedTuple, override
 
 from gossip.frontends.connection.cross_protocol import USE_OTHER_PORT, is_request_line
@@ -104,9 +105,8 @@ def _split_keys(line: bytes | bytearray, leading_args: list[bytes], at: int) -> 
             # No space to split at: the line ends within the searched range, or a key is too long and will be refused.
             end = min(latest, len(line))
         text = bytes(line[at - 1 : end])
-        keys = [*filter(None, text.split(b" "))]
-        for first in range(0, len(keys), KEYS_PER_BATCH):
-            args = leading_args + keys[first : first + KEYS_PER_BATCH]
+        for keys in batched(filter(None, text.split(b" ")), KEYS_PER_BATCH):
+            args = [*leading_args, *keys]
             yield Line(args, COMMANDS[args[0]], names_internal_key=_INTERNAL_KEY in text)
         at = end + 1
 

@@ -19,7 +19,7 @@ import io
 import random
 import struct
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
-from itertools import chain, compress, islice, pairwise, repeat
+from itertools import batched, chain, compress, pairwise, repeat
 
 from gossip.container.allocator import join_next_version
 from gossip.store.errors import WriteRefused
@@ -220,9 +220,8 @@ class Fields:
             return self.without([*other.names()])
         return self.select(self._found_in(other).translate(_INVERT))
 
-    def _groups(self) -> Iterator[list[bytes]]:
-        names = self.names()
-        return iter(lambda: [*islice(names, MAX_COMPARED_FIELDS)], [])
+    def _groups(self) -> Iterator[Sequence[bytes]]:
+        return batched(self.names(), MAX_COMPARED_FIELDS)
 
     def sample(self, count: int, rng: random.Random) -> Fields:
         """Returns up to `count` different random fields. Each is equally likely, whatever its length."""

@@ -15,7 +15,7 @@ import heapq
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import islice
+from itertools import batched
 from operator import gt, lt
 from typing import NamedTuple
 
@@ -259,6 +259,5 @@ class SortedSet:
 
 def _in_order(scores: Mapping[bytes, float]) -> Iterator[SortKey]:
     """Yields the scores with their members in order. Holds no object for each member."""
-    members = iter(scores)
-    runs = iter(lambda: sorted(sorted(islice(members, _SORTED_AT_ONCE)), key=scores.__getitem__), [])
+    runs = (sorted(sorted(members), key=scores.__getitem__) for members in batched(scores, _SORTED_AT_ONCE))
     return heapq.merge(*(zip(map(scores.__getitem__, run), run, strict=True) for run in runs))

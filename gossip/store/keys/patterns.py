@@ -120,9 +120,9 @@ def _searched_bytes(pattern: bytes) -> int:
 def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
     """Returns a regular expression whose `fullmatch` accepts exactly the names that match the glob pattern.
 
-    Each segment between two stars matches as early as possible and is never retried: it is an atomic group, written as
-    `(?=(...))\\1` for Python 3.10. So the time doesn't explode, however many stars there are. The segment after the
-    last star is compared only with the end of the name.
+    Each segment between two stars matches as early as possible and is never retried: it is an atomic group. So the time
+    doesn't explode, however many stars there are. The segment after the last star is compared only with the end of the
+    name.
     """
     segments: list[list[bytes]] = [[]]
     for token in _tokens(pattern):
@@ -131,10 +131,9 @@ def compile_pattern(pattern: bytes) -> re.Pattern[bytes]:
         elif len(segments) == 1 or segments[-1]:
             segments.append([])
     expression, *others = map(b"".join, segments)
-    for number, segment in enumerate(others[:-1]):
-        expression += b"(?=(?P<p%d>.*?%b))(?P=p%d)" % (number, segment, number)
+    expression += b"".join(b"(?>.*?%b)" % segment for segment in others[:-1])
     if others:
-        expression += b"(?=(?P<rest>.{%d,}))(?P=rest)(?<=%b)" % (len(segments[-1]), others[-1]) if others[-1] else b".*"
+        expression += b".{%d,}+(?<=%b)" % (len(segments[-1]), others[-1]) if others[-1] else b".*"
     compiled = re.compile(expression, re.DOTALL)
     if len(expression) > _MAX_CACHED_BYTES:
         re.purge()

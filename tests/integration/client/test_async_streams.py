@@ -35,10 +35,10 @@ def test_read_that_times_out_loses_nothing(node, method, send):
         client, items = AsyncClient(node.url, 60), []
         stream = getattr(client, method)("polled")
         while not stream.connected:
-            with suppress(asyncio.TimeoutError):
+            with suppress(TimeoutError):
                 await asyncio.wait_for(anext(stream), 0.01)
         for text in "123":
-            with pytest.raises(asyncio.TimeoutError):
+            with pytest.raises(TimeoutError):
                 await asyncio.wait_for(anext(stream), 0.01)
             await getattr(client, send)("polled", text)
             items.append(await anext(stream))

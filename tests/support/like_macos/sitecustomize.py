@@ -112,8 +112,7 @@ class _Popen(subprocess.Popen):
 for _module, _pattern in _LACKING.items():
     for _name in filter(re.compile(_pattern).fullmatch, dir(_module)):
         delattr(_module, _name)
-if hasattr(os, "process_cpu_count"):
-    os.process_cpu_count = os.cpu_count  # it has chosen sched_getaffinity
+os.process_cpu_count = os.cpu_count  # it has chosen sched_getaffinity
 sys.modules.pop("selectors", None)  # it has chosen epoll
 _like_kqueue(importlib.import_module("selectors"))
 socket.socket.shutdown, socket.socket.setsockopt = _shutdown, _setsockopt

@@ -11,7 +11,7 @@ def test_body_is_its_beginning_and_the_chunks_that_follow() -> None:
 
 
 def test_error_keeps_no_view_of_the_body() -> None:
-    """With such a view in a reference cycle, Python 3.13 prints a traceback when it collects the body."""
+    """With such a view in a reference cycle, Python prints a traceback when it collects the body."""
 
     def time_out(missing: memoryview) -> int:
         raise TimeoutError(missing)

@@ -8,6 +8,7 @@ import math
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import batched
 
 from gossip.container.allocator import release_free_memory
 from gossip.frontends.connection.memory import MAX_REPLY_BYTES
@@ -65,8 +66,8 @@ def _sum_of_batches(
         return read(names)
     total = 0
     with database.keyspace.long_read(map(database.key, names)):
-        for start in range(0, len(names), MAX_SHORT_READS):
-            total += read(names[start : start + MAX_SHORT_READS])
+        for batch in batched(names, MAX_SHORT_READS):
+            total += read(batch)
             if total > stop_above:
                 break
             time.sleep(0)  # releases the GIL, so that other clients are served

@@ -155,7 +155,7 @@ def poll(stream):
     items = []
 
     def has_item():
-        with suppress(asyncio.TimeoutError):
+        with suppress(TimeoutError):
             items.append(next(Awaited(stream.target, 0.05)))
         return items
 

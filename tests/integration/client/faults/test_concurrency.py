@@ -121,7 +121,7 @@ def test_claim_of_a_cancelled_call_ends_soon(pods, key):
     async def main():
         async with AsyncClient(pods.nodes[0].url, 60) as client:
             call = partial(client.get_or_compute, key, ttl=60, patience=600)
-            with pytest.raises(asyncio.TimeoutError):
+            with pytest.raises(TimeoutError):
                 await asyncio.wait_for(call(asyncio.Event().wait), 0.5)
             return await asyncio.wait_for(call(lambda: "computed"), 60)
 
