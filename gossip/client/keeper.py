@@ -58,7 +58,7 @@ class KeptKey:
         """Returns the key's renewal, or its write if it is lost."""
         if self.is_lost:
             return HttpRequest("PUT", target(key_path(self.key), ttl=self.ttl), self.value, {"If-None-Match": "*"})
-        return HttpRequest("POST", target("/map", k=self.key, renew=self.ttl), None, {"If-Match": self.etag})
+        return HttpRequest("POST", target("/renew", k=self.key, ttl=self.ttl), None, {"If-Match": self.etag})
 
     def on_response(self, response: HttpResponse) -> None:
         """Takes the response to `next_request`, and plans the following request."""

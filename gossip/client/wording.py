@@ -7,9 +7,7 @@ from types import FunctionType
 from typing import Any, cast
 
 _ARGUMENTS = {
-    "add": "n",
     "line": "first_line",
-    "renew": "ttl",
     "timeout": "wait_timeout",
     "Content-Type": "content_type",
     "If-Match": "if_match",

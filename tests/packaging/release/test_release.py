@@ -22,9 +22,8 @@ def checkout(tmp_path: Path) -> Checkout:
 
 
 def release_headings() -> list[str]:
-    """Returns the changelog's headings, newest first, without a leading `Unreleased`."""
-    headings = re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    return headings[1:] if headings[0] == "Unreleased" else headings
+    """Returns the changelog's headings, newest first."""
+    return re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 
 
 def test_latest_release_in_the_changelog_is_the_current_version() -> None:
@@ -32,7 +31,7 @@ def test_latest_release_in_the_changelog_is_the_current_version() -> None:
 
 
 def test_each_release_in_the_changelog_has_the_date_of_its_commit() -> None:
-    headings = release_headings()
+    headings = [heading for heading in release_headings() if heading != f"{VERSION} (unreleased)"]
     assert [heading for heading in headings if not re.fullmatch(r"[\d.]+ \(\d{4}-\d\d-\d\d\)", heading)] == []
     command = ["git", "show", "--no-patch", "--format=%cs", *RELEASES.values()]
     dates = subprocess.check_output(command, cwd=ROOT, text=True).split()
@@ -42,7 +41,6 @@ def test_each_release_in_the_changelog_has_the_date_of_its_commit() -> None:
 def test_each_release_in_the_changelog_opens_with_what_it_brings() -> None:
     changelog = (ROOT / "CHANGELOG.md").read_text()
     openings = dict(re.findall(r"^## (\S+).*\n\n(.*)", changelog, re.MULTILINE))
-    openings.pop("Unreleased", None)
     assert len(openings) == len(release_headings())
     assert [version for version, line in openings.items() if line.startswith(("You can upgrade", "*", "-"))] == []
 

@@ -26,7 +26,7 @@ def test_requests_reuse_the_connection_until_the_node_closes_it() -> None:
 
     with scripted_node([OK, OK], [OK]) as node:
         run(call, node.url)
-    assert node.lines == ["GET /map/a", "POST /map?k=n&add=2", "POST /map?k=n&add=1"]
+    assert node.lines == ["GET /map/a", "POST /add?k=n&n=2", "POST /add?k=n&n=1"]
     assert node.connections == 2
 
 

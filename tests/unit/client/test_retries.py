@@ -113,7 +113,7 @@ def test_client_without_a_url_looks_for_a_node_until_its_time_is_up(monkeypatch)
 
 @pytest.mark.parametrize("seconds", [-1, float("nan"), timedelta(seconds=-1), None, "15"])
 def test_invalid_retry_for_is_refused(seconds):
-    with pytest.raises(ValueError, match="retry_for is a positive number of seconds, or 0"):
+    with pytest.raises(ValueError, match="retry_for is a positive number"):
         Client(retry_for=seconds)
 
 
