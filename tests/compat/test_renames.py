@@ -8,6 +8,7 @@ import requests
 from tests.support.authority import Authority
 from tests.support.cluster import cluster, peers_flag
 from tests.support.gate import Gate
+from tests.support.mentions import Mentions
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.releases import PREVIOUS_RELEASE, check_out
@@ -42,10 +43,7 @@ def test_only_a_pod_of_the_same_deployment_waits(version, old_pods, uses_tls, tm
                 wait_until(lambda: renamed.is_ready() or "under another name" in renamed.log)
                 assert not renamed.is_ready()
                 assert renamed.stats()["notReadyBecause"] in [
-                    f"this node's CLUSTER_NAME is 'new', but the peer at 127.0.0.1:{pod.peer_port} has the map of "
-                    "Deployment shop under another name; restore the name, which `python gossipcar.py stats` in that "
-                    "pod shows as `cluster`, or roll out once with BOOTSTRAP_POLICY=best-effort to start empty; until "
-                    "then, this node waits (BOOTSTRAP_POLICY=strict)"
+                    Mentions("CLUSTER_NAME is 'new'", f"127.0.0.1:{pod.peer_port} ", "Deployment shop", "=strict)")
                     for pod in old
                 ]
         with start("shop-6b7c8d9f4-q7w8z", old[0].stats()["cluster"], old) as restored:

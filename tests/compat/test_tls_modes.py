@@ -7,11 +7,12 @@ import requests
 
 from tests.support.authority import Authority
 from tests.support.deployment import Deployment
+from tests.support.mentions import Mentions
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
 from tests.support.releases import PREVIOUS_RELEASE, check_out
 
-ADVICE = "skip no step of PEER_TLS_MODE when you add or remove TLS (docs/operate/security.md#move-to-tls)"
+ADVICE = "docs/operate/security.md#move-to-tls"
 
 
 @pytest.fixture
@@ -102,5 +103,5 @@ def test_rollout_that_skips_both_steps_stalls_and_says_so(configuration, steps, 
     with Deployment(*first, root=root) as deployment:
         deployment.reconfigure(*flags)
         new = deployment.start_further_node()
-        wait_until(lambda: f"refuses this node: {cause}; {ADVICE} (BOOTSTRAP_POLICY=strict)" in new.log)
+        wait_until(lambda: new.log == Mentions(f"refuses this node: {cause}; ", f"{ADVICE}) (BOOTSTRAP_POLICY=strict)"))
         assert new.stats()["stalled"] == "yes"

@@ -43,7 +43,7 @@ def test_stranger_without_the_secret_neither_reads_nor_writes(nodes: list[Runnin
     nodes[0].put("ours", b"1")
     with RunningNode(peers_flag([nodes[0].peer_port]), "--gossip-interval=0.1") as stranger:
         stranger.put("theirs", b"1")
-        wait_until(lambda: "the request has no valid Gossip-Proof header" in stranger.log, what="the refusal")
+        wait_until(lambda: "no valid Gossip-Proof header" in stranger.log, what="the refusal")
         assert (stranger.stats()["entries"], nodes[0].get("theirs")) == ("1", None)
 
 

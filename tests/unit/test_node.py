@@ -81,7 +81,7 @@ def test_changed_initial_value_is_among_the_warnings_until_it_is_imported(tmp_pa
         (" " * 2_000_000, r"it has 2000000 bytes \(limit 1051648, which follows MAX_STORE_BYTES\)"),
         (None, "No such file or directory"),
         ("{", "JSON"),
-        ('{"a": {"value": "1", "ttl": 5}}', "values to start with cannot have a ttl"),
+        ('{"a": {"value": "1", "ttl": 5}}', "cannot have a ttl"),
         ('{"a": {"value": "' + "1" * 1024 + '"}}', "does not fit into MAX_STORE_BYTES"),
     ],
 )

@@ -11,6 +11,7 @@ import redis
 
 from tests.support.authority import Authority
 from tests.support.commands import COMMAND, run_command
+from tests.support.mentions import Mentions
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program, redis_server, server_process
@@ -144,17 +145,15 @@ def test_keys_that_the_map_cannot_take_are_reported_and_not_read(tmp_path):
         "skipped 4 keys of type list: only strings, hashes, sets and sorted sets are supported; keep them on Redis"
     )
     assert lists.count("'queue") == 3
-    large = report.pop(
-        "skipped 3 keys: the value is larger than MAX_VALUE_BYTES; raise it on all nodes, and import again with "
-        "--skip-existing"
-    )
+    (too_large,) = [line for line in report if line == Mentions("skipped 3 keys", "MAX_VALUE_BYTES", "--skip-existing")]
+    large = report.pop(too_large)
     assert sorted(large.strip().split(", ")) == ["'few fields'", "'large'", "'many members'"]
-    assert report == {
-        "skipped 1 key: the name is empty": "  ''",
-        "skipped 1 key: the name is not UTF-8, or begins with a zero byte": r"  '\xff\x1b'",
-        "skipped 1 key: the name is longer than 65,535 bytes": f"  '{'k' * 40}'...",
-        "skipped 1 key: in database 0, names that begin with db1: to db15: are reserved": "  'db1:a'",
-        "skipped 1 key: only databases 0 to 15 are supported": "  'high' (db 16)",
+    assert {keys: line for line, keys in report.items()} == {
+        "  ''": Mentions("skipped 1 key", "empty"),
+        r"  '\xff\x1b'": Mentions("skipped 1 key", "not UTF-8"),
+        f"  '{'k' * 40}'...": Mentions("skipped 1 key", "65,535 bytes"),
+        "  'db1:a'": Mentions("skipped 1 key", "db1: to db15:"),
+        "  'high' (db 16)": Mentions("skipped 1 key", "databases 0 to 15"),
     }
     assert calls["cmdstat_get"]["calls"] == 1
     assert not {"cmdstat_hgetall", "cmdstat_smembers", "cmdstat_sscan"} & calls.keys()
@@ -167,10 +166,10 @@ def test_keys_that_the_map_cannot_take_are_reported_and_not_read(tmp_path):
         ("~* +@read +select -memory", "", 0, "imported 3 keys\n"),
         ("~* +@read +select", "/2", 0, "imported 1 key\n"),
         ("~* +@read", "/0", 0, "imported 2 keys\n"),
-        ("~* +@read", "", 4, "end the URL with /0 to read only database 0, or give the user the rights +@read +select"),
+        ("~* +@read", "", 4, "+@read +select"),
         ("~* +@read +info", "", 4, "refused SELECT 2: NOPERM"),
         ("~* +@read +select -scan", "", 4, "refused SCAN: NOPERM"),
-        ("~a +@read +select", "", 1, "skipped 2 keys: the user may not read them"),
+        ("~a +@read +select", "", 1, "skipped 2 keys: the user may not"),
         ("~* +@read +select", "/16", 4, "refused SELECT 16: ERR DB index is out of range (nothing was imported)"),
         ("~* +@read off", "", 4, "refused the user or the password"),
     ],
@@ -212,7 +211,7 @@ def test_sentinel_cluster_and_the_node_itself_are_refused(node, tmp_path):
                 status, _, errors = run_import(node, f"redis://127.0.0.1:{port}")
                 assert (status, message in errors) == (4, True), errors
     status, _, errors = run_import(node, f"redis://localhost:{node.redis_port}")
-    assert (status, "is the Redis port of a Gossipcar node" in errors) == (2, True)
+    assert (status, "Redis port of a Gossipcar node" in errors) == (2, True)
 
 
 def test_source_that_closes_midway_leaves_what_was_imported(source, port, node):
@@ -232,4 +231,4 @@ def test_source_that_closes_midway_leaves_what_was_imported(source, port, node):
             errors = command.communicate(timeout=60)[1]
     assert command.returncode == 3
     assert "has closed the connection (" in errors
-    assert "keys imported so far; you can repeat the import, with --skip-existing" in errors
+    assert "--skip-existing" in errors

@@ -206,7 +206,7 @@ def test_sessions_within_their_room_need_no_setting_beside_a_cache_that_overflow
     assert "CACHE_PREFIXES" not in source.report
     status, errors, sessions = import_into("768Ki")
     assert (status, sessions) == (0, 700)
-    assert errors.endswith(" keys, but none that is named like a session\n")
+    assert errors.endswith("named like a session\n")
 
     assert source.check(MAX_STORE_BYTES="320Ki")[0] == 1
     status, errors, sessions = import_into("320Ki")

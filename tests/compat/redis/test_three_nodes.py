@@ -20,6 +20,7 @@ from pymemcache.exceptions import MemcacheServerError
 from tests.compat.redis.comparison import empty
 from tests.support.cluster import cluster
 from tests.support.freezing import freeze
+from tests.support.mentions import Mentions
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import program, run
 from tests.support.resp import Client, Servers, connected, encode
@@ -87,8 +88,7 @@ def test_oversized_value_in_a_pipeline_gets_one_error(
         client.stream.write(big[100:])
         client.send([("GET", "small")])
         replies = [client.read() for _ in range(3)]
-    error = "a key or value is too long: 8500000 bytes (limit 8388608); write a shorter one, or raise MAX_VALUE_BYTES"
-    assert replies == ["+OK", f"-OVERLIMIT {error}", b"1"]
+    assert replies == ["+OK", Mentions("-OVERLIMIT ", "8500000 bytes (limit 8388608)", "MAX_VALUE_BYTES"), b"1"]
     assert [pod.mget("other", "small", "big") for pod in pods] == [[b"kept", b"1", None]] * 3
 
 

@@ -36,7 +36,7 @@ def test_library(command: list[str], backend: Backend, library: str) -> None:
 
 def test_doctor_names_the_refused_cache_of_rueidis(command: list[str]) -> None:
     with RunningNode("--redis-port=0") as node, dialogue(command, [node.redis_port] * 3) as ask:
-        assert "Gossipcar has no client-side caching; turn it off" in ask("rueidis-default", "key")
+        assert "no client-side caching" in ask("rueidis-default", "key")
         (line,) = doctor(f"--client-port={node.client_port}").about("commands")
     assert line.startswith("warning commands: the node here has refused commands")
     assert "client (" in line

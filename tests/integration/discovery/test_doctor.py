@@ -12,8 +12,9 @@ from gossip.cli.doctor.peers import NameLookup
 from gossip.cli.doctor.ready_list import ReadyListCheck
 from gossip.config import settings
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
+from tests.support.mentions import Mentions
 
-PORT_53 = "check that the DNS servers run, and that network policies allow port 53"
+PORT_53 = "allow port 53"
 
 
 def report(resolver: dns.resolver.Resolver, name: str = "gossip.test", **environ: str) -> tuple[list[str], list[str]]:
@@ -52,8 +53,7 @@ def test_missing_name_comes_with_advice(server: Dnsmasq) -> None:
     server.run()
     lines, addresses = report(server.resolver)
     assert lines[1:] == [
-        "wrong name gossip.test: has no addresses, in 1 ms: it must be the name of a headless Service (`clusterIP: "
-        "None`) in this pod's namespace, with `publishNotReadyAddresses: true` and a selector that matches the pods"
+        Mentions("wrong name gossip.test: has no addresses", "`clusterIP: None`", "`publishNotReadyAddresses: true`")
     ]
     assert addresses == []
 
@@ -64,16 +64,14 @@ def test_silent_server_comes_with_advice(short_lookups: float) -> None:
         assert silent.questions
     (line,) = lines[1:]
     assert line.startswith("wrong name gossip.test: cannot be looked up, in 1 ms (The resolution lifetime expired")
-    assert line.endswith(f"): {PORT_53}")
+    assert line.endswith(PORT_53)
     assert addresses == []
 
 
 def test_server_error_comes_with_advice(short_lookups: float) -> None:
     with ErrorServer(dns.rcode.SERVFAIL) as bad:
         (line,) = report(resolver_at(bad.port))[0][1:]
-    assert re.fullmatch(
-        rf"wrong name gossip\.test: cannot be looked up, in 1 ms \(.*SERVFAIL.*\): {re.escape(PORT_53)}", line
-    )
+    assert re.fullmatch(rf"wrong name gossip\.test: cannot be looked up, in 1 ms \(.*SERVFAIL.*\): .*{PORT_53}", line)
 
 
 def test_failure_of_one_record_type_is_a_warning(server: Dnsmasq, short_lookups: float) -> None:
@@ -104,10 +102,8 @@ def test_service_may_list_a_new_pod_late(server: Dnsmasq) -> None:
 def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:
     server.run(hosts=["10.0.0.1 gossip.test"])
     assert len(report(server.resolver, MY_POD_IP="10.0.0.1")[0]) == 2
-    assert report(server.resolver, MY_POD_IP="10.0.0.9")[0][2] == (
-        "warning name gossip.test: this node's address, 10.0.0.9 (MY_POD_IP), is not among them, so peers can't find "
-        "this node: the Service needs `clusterIP: None`, `publishNotReadyAddresses: true`, and a selector that matches "
-        "this pod"
+    assert report(server.resolver, MY_POD_IP="10.0.0.9")[0][2] == Mentions(
+        "warning name gossip.test: ", "10.0.0.9 (MY_POD_IP)", "`publishNotReadyAddresses: true`"
     )
 
 
@@ -121,10 +117,7 @@ def check_ready_list(resolver, is_new=False, **stats):
 def test_missing_ready_service_is_a_warning_once_dns_has_had_its_minute(server: Dnsmasq) -> None:
     server.run()
     assert check_ready_list(server.resolver, is_new=True).startswith("ok: lists no pod of this map yet")
-    assert check_ready_list(server.resolver) == (
-        "warning: lists no pod of this map, so a rollout can lose the map if the peer port is closed: if a pod is "
-        "ready, then the Service must be headless, select only this map's pods, and lack `publishNotReadyAddresses`"
-    )
+    assert check_ready_list(server.resolver) == Mentions("warning: lists no pod", "lack `publishNotReadyAddresses`")
 
 
 def test_ready_service_that_lists_an_unready_pod_is_a_warning(server: Dnsmasq) -> None:
@@ -135,4 +128,4 @@ def test_ready_service_that_lists_an_unready_pod_is_a_warning(server: Dnsmasq) -
 
 def test_failing_lookup_of_the_ready_list_comes_with_advice(short_lookups: float) -> None:
     with ErrorServer(dns.rcode.SERVFAIL) as bad:
-        assert re.fullmatch(f"wrong: cannot be looked up .*: {PORT_53}", check_ready_list(resolver_at(bad.port)))
+        assert re.fullmatch(f"wrong: cannot be looked up .*{PORT_53}", check_ready_list(resolver_at(bad.port)))

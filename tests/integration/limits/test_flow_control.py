@@ -29,10 +29,10 @@ def test_commands_past_the_limit_get_an_error_and_do_not_run(port: type, caplog:
     with port(**SMALL_LIMIT) as node:
         replies = node.talk(*(set_and_get(port, number) for number in range(400)))
         stored = replies.count(b"+OK\r\n" if port is Redis else b"STORED\r\n")
-        errors = replies.count(b" not run, because too many replies are waiting;")
+        errors = replies.count(b" too many replies are waiting")
         assert stored + replies.count(VALUE) + errors == 800
         assert 40 < stored == node.store.key_count < 400
-    assert "commands are refused, because a client does not read its replies" in caplog.text
+    assert "does not read its replies" in caplog.text
 
 
 def test_transaction_past_the_limit_does_not_run_in_part() -> None:

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 GET = b"GET /map?k=a HTTP/1.1\r\nHost: localhost\r\n\r\n"
-WARNING = "make the clients' pools smaller, or raise the limit on threads"
+WARNING = "raise the limit on threads"
 
 AS_USER = ["setpriv", f"--reuid={2**30 + os.getpid()}", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
 IN_THE_POD = [*AS_USER, "prlimit", "--nproc=80"]

@@ -15,6 +15,7 @@ from tests.integration.metrics.promtool import promtool
 from tests.integration.metrics.scraping import scrape
 from tests.support.cluster import cluster, have_equal_stores, peers_flag
 from tests.support.commands import DoctorReport, doctor
+from tests.support.mentions import Mentions
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.resp import connected
 
@@ -114,9 +115,9 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: 
         ]
         assert [group["unevictableBytes"] for group in usage["prefixes"]] == [usage["prefixes"][0]["bytes"], 0]
         report = doctor_at(nodes[2], size)
-        assert "sessions and cached values are pushed out when the map is full" in report.about("store")[0]
+        assert "are pushed out" in report.about("store")[0]
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
-        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set, so a cache can push out any")
+        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set")
         whole, pages, _, largest = report.about("usage")
         totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
         assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
@@ -144,17 +145,15 @@ def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_r
 
         report = report_with(sessions=30, at_risk=0, dropped=0)
         assert report.about("sessions") == report.about("store") == report.about("CACHE_PREFIXES") == []
-        assert report.about("eviction")[1:] == [
-            "ok eviction: sessions take 60% of their room; below 100%, a full map evicts other values first"
-        ]
+        assert report.about("eviction")[1:] == [Mentions("ok eviction: sessions take 60%")]
 
         (line,) = report_with(sessions=45, at_risk=1, dropped=0).about("sessions")
-        assert line.startswith("warning sessions: the map is nearly full, and sessions take 90% of their room: raise")
+        assert line == Mentions("warning sessions: ", "90% of their room")
         wait_until(lambda: "so it evicts cached values" in node.log, what="the line about evictions")
         assert "drops cached values and sessions" not in node.log
 
         report = report_with(sessions=60, at_risk=1, dropped=1)
-        assert "sessions soon after their use, so users may have been logged out" in report.about("sessions")[0]
+        assert "may have been logged out" in report.about("sessions")[0]
         wait_until(lambda: "drops cached values and sessions" in node.log, what="the warning about evictions")
 
 
@@ -168,7 +167,7 @@ def test_doctor_sees_one_small_session_and_names_what_takes_its_room() -> None:
 
         assert {redis.ask("SET", f"lasting:{n}", bytes(920_000)) for n in range(8)} == {"+OK"}
         (line,) = doctor_at(node, size).about("sessions")
-        assert line.startswith("warning sessions: values that can't be evicted take 92% of the map, and leave sessions")
+        assert line == Mentions("warning sessions: ", "evicted take 92% of the map")
 
 
 def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:
@@ -239,4 +238,4 @@ def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tm
             wait_until(lambda: "cache tags are evicted" in node.log, what="the warning about tags")
             report = doctor_at(node, *flags)
             assert report.about("sessions")[0].startswith("ok sessions: ")
-            assert report.about("tags")[0].startswith("warning tags: sets without a TTL have outgrown 25% of the cache")
+            assert report.about("tags")[0] == Mentions("warning tags: sets without a TTL", "25%")

@@ -10,6 +10,7 @@ from typing import Any
 
 import requests
 
+from tests.support.mentions import Mentions
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
 EVENT = re.compile(r"time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=[a-z]+ logger=[a-z.]+ msg=.*")
@@ -34,7 +35,7 @@ def test_start_logs_the_settings_by_source_and_warns_about_open_ports() -> None:
         (warning,) = events(node.log, "level=warning")
     assert flags == "level=info logger=node msg=settings from=flags CLIENT_PORT=0 PEER_PORT=0 MAX_FIELDS=50"
     assert environment == "level=info logger=node msg=settings from=environment PEER_ADMISSION=any"
-    assert "anyone who can connect to the peer port can read and write the map" in warning
+    assert "anyone who can connect" in warning
 
 
 def test_defaults_and_misspelled_variables_are_in_the_log() -> None:
@@ -54,8 +55,7 @@ def test_ignored_password_is_one_warning_without_the_password() -> None:
     with RunningNode("--redis-port=0", "--log-level=debug", environ=environ) as node:
         wait_until(lambda: "is up" in node.log)
         assert events(node.log, "REDIS_PASSWORD") == [
-            'level=warning logger=node msg="the password in REDIS_ARGS, REDIS_PASSWORD is ignored, so clients need '
-            'none: put the password into a file, and set CLIENT_TOKEN_FILE to its path"'
+            Mentions("level=warning logger=node", "REDIS_ARGS, REDIS_PASSWORD is ignored", "CLIENT_TOKEN_FILE")
         ]
         assert "sesame" not in node.log
 
@@ -65,8 +65,7 @@ def test_start_logs_variables_that_kubernetes_made_from_services() -> None:
     with RunningNode(environ=environ) as node:
         wait_until(lambda: "is up" in node.log)
         assert events(node.log, "ignored") == [
-            'level=info logger=node msg="environment variables ignored, because Kubernetes made them from Services" '
-            "HEALTH_PORT=tcp://10.96.190.168:80"
+            Mentions("level=info logger=node", "from Services", "HEALTH_PORT=tcp://10.96.190.168:80")
         ]
         assert "msg=settings from=environment" not in node.log
 

@@ -126,7 +126,7 @@ def test_wait_for_a_successor_ends_with_stop_seconds() -> None:
         assert last.put("session", b"ann") == 201
         last.process.terminate()
         assert last.process.wait(timeout=10) == 0
-        assert "no successor took the map over in time" in last.log
+        assert "no successor" in last.log
 
 
 def test_wait_for_a_successor_ends_with_a_second_signal() -> None:

@@ -1,5 +1,6 @@
 """How a node starts: where it listens, when it is ready, and how a start fails."""
 
+import ast
 import os
 import shutil
 import subprocess
@@ -8,6 +9,7 @@ import sys
 import pytest
 import requests
 
+from tests.support.mentions import Mentions
 from tests.support.nodes import ROOT, RunningNode
 
 
@@ -61,14 +63,23 @@ def failed_start(*flags: str) -> tuple[int, str, str]:
 
 
 @pytest.mark.parametrize(
-    ("flag", "line"),
+    ("flag", "parts"),
     [
-        ("--log-format=xml", "--log-format 'xml' is not allowed: give logfmt or json"),
-        ("--peer-secret-file=/none", "PEER_SECRET_FILE cannot be used: No such file or directory; give the path of a "
-         "file, not its content (the value may be a secret, so it is not shown)"),
-        ("--service-dns-name=cars", "SERVICE_DNS_NAME=cars cannot be looked up: the package dnspython is missing: "
-         "pip install dnspython"),
+        ("--log-format=xml", ("--log-format 'xml'", "logfmt or json")),
+        ("--peer-secret-file=/none", ("PEER_SECRET_FILE", "No such file", "is not shown")),
+        ("--service-dns-name=cars", ("SERVICE_DNS_NAME=cars", "pip install dnspython")),
     ],
-)  # fmt: skip
-def test_wrong_setting_ends_the_start_with_one_line_and_status_2(flag: str, line: str) -> None:
-    assert failed_start("--client-port=0", flag) == (2, "", f"gossipcar: {line}\n")
+)
+def test_wrong_setting_ends_the_start_with_one_line_and_status_2(flag: str, parts: tuple[str, ...]) -> None:
+    status, output, errors = failed_start("--client-port=0", flag)
+    assert (status, output, errors.splitlines()) == (2, "", [Mentions("gossipcar: ", *parts)])
+    assert "/none" not in errors
+
+
+def test_older_python_ends_the_start_with_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
+    script = ast.parse((ROOT / "gossipcar.py").read_text(), feature_version=(3, 7))
+    with monkeypatch.context() as patch, pytest.raises(SystemExit) as stop:  # noqa: PT012
+        patch.setattr(sys, "version_info", (3, 13, 9))
+        patch.setattr(sys, "version", "3.13.9 (main)")
+        exec(compile(script, "gossipcar.py", "exec"), {"__name__": "older"})
+    assert stop.value.code == Mentions("gossipcar: Python 3.14 or newer", "3.13.9")

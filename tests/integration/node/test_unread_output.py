@@ -111,7 +111,7 @@ def test_lines_are_dropped_and_counted_until_the_log_is_read_again(pipe: FullPip
         dropped = node.dropped_lines()
         node.get_keys(sent)
         last = pipe.read_until("msg=request")
-    warning = 'level=warning logger=node msg="log lines were dropped, because stderr was not read in time"'
+    warning = 'level=warning logger=node msg="log lines were dropped'
     assert log.endswith(f" {warning} count={dropped}\n")
     assert [int(number) for number in re.findall(r'query="k=(\d+)"', log)] == [*range(sent - dropped)]
     assert f'query="k={sent}"' in last

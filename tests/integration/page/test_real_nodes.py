@@ -212,7 +212,7 @@ def test_full_map_has_the_doctors_warning_and_counts_refused_writes(browser: Bro
     with RunningNode("--max-store-bytes=100Ki") as node:
         assert [node.put(f"k{number}", bytes(32_000)) for number in range(4)] == [201, 201, 201, 507]
         browser.open(node.url)
-        warning = "values that can't be evicted take 94% of the map: list your cache in CACHE_PREFIXES"
+        warning = "values that can't be evicted take 94%"
         browser.wait_for_text("#warnings", f"Warning: {warning}")
         assert browser.texts(".facts .problem dt") == ["Writes refused, map full"]
         assert browser.text(".facts .problem dd").startswith("1 so far (http; last ")

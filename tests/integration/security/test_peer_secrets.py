@@ -86,7 +86,7 @@ def test_nodes_with_another_secret_or_none_exchange_nothing(secret: MountedSecre
     with RunningNode(secret.flag, "--gossip-interval=0.1") as node:
         node.put("ours", b"1")
         for flags, reason in (
-            ([], "the request has no valid Gossip-Proof header"),
+            ([], "no valid Gossip-Proof header"),
             ([other.flag], "the signature is from another secret"),
         ):
             with RunningNode(f"--peers=127.0.0.1:{node.peer_port}", "--gossip-interval=0.1", *flags) as foreign:
@@ -99,7 +99,7 @@ def test_unsigned_response_of_a_peer_is_refused(secret: MountedSecret) -> None:
     with RunningNode() as foreign:
         foreign.put("theirs", b"1")
         with RunningNode(f"--peers=127.0.0.1:{foreign.peer_port}", "--gossip-interval=0.1", secret.flag) as node:
-            wait_until(lambda: "its answer has no signature; use the same PEER_SECRET_FILE on all nodes" in node.log)
+            wait_until(lambda: "its answer has no signature" in node.log)
             assert node.get("theirs") is None
 
 

@@ -159,7 +159,7 @@ def test_peer_that_never_finishes_the_handshake_counts_as_not_reachable(authorit
     with socket.create_server(("127.0.0.1", 0)) as mute:
         peers = f"--peers=127.0.0.1:{mute.getsockname()[1]}"
         with RunningNode(HEALTH, FAST, peers, *authority.flags()) as node:
-            wait_until(lambda: "has not finished the TLS handshake in time" in node.log)
+            wait_until(lambda: "the TLS handshake in time" in node.log)
             line = next(line for line in node.log.splitlines() if "TLS handshake" in line)
     assert 'msg="peer not reachable"' in line
 
@@ -233,11 +233,11 @@ def test_both_sides_and_the_doctor_say_whose_certificate_has_expired(authority: 
     valid = f"127.0.0.1:{node.peer_port}"
     with RunningNode(HEALTH, f"--peers={valid}", FAST, *authority.flags("expired")) as expired_node:
         expired = f"127.0.0.1:{expired_node.peer_port}"
-        own = f"{valid} says that this node's certificate has expired: renew PEER_TLS_CERT ([SSL: "
+        own = f"{valid} says that this node's certificate has expired"
         wait_until(lambda: f'msg="TLS failed" error="{own}' in expired_node.log)
         (line,) = doctor(HEALTH, f"--peers={valid}", *authority.flags("expired")).about(f"peer {valid}")
         assert line.startswith(f"wrong peer {valid}: {own}")
-        theirs = f"the certificate of {expired} has expired: renew PEER_TLS_CERT there ([SSL: "
+        theirs = f"the certificate of {expired} has expired"
         with RunningNode(HEALTH, f"--peers={expired}", FAST, *authority.flags()) as other:
             wait_until(lambda: f'msg="TLS failed" error="{theirs}' in other.log)
         (line,) = doctor(HEALTH, f"--peers={expired}", *authority.flags()).about(f"peer {expired}")

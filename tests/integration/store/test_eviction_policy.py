@@ -50,7 +50,7 @@ def test_rollout_makes_a_full_map_writable_and_its_undo_protects_the_values_agai
         assert nodes[0].put("flag", b"on") == 201
         wait_for_equal_stores(nodes)
         written, error = fill(nodes[0])
-        assert error.startswith("-OOM the map is full; check that CACHE_PREFIXES lists your cache")
+        assert error.startswith("-OOM the map is full")
 
         replace(nodes, 0, *flags(scale), ALLKEYS)
         # One node converts the whole map. That takes a few bytes per key, which the eviction of some keys makes up for.

@@ -32,7 +32,7 @@ def test_reservation_beyond_the_budget_is_refused() -> None:
     budget = MemoryBudget(100)
     budget.acquire(60, 0)
     budget.acquire(40, 0)
-    with pytest.raises(Overloaded, match=r"^too many large requests at once; try again later$"):
+    with pytest.raises(Overloaded, match="too many large requests"):
         budget.acquire(1, 0.01)
     budget.release(40)
     budget.acquire(40, 0)

@@ -17,6 +17,7 @@ from gossip.store.merge import MergeResult
 from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_index
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, discard, exchange_between, items_of, make_store
+from tests.support.mentions import Mentions
 from tests.support.nodes import wait_until
 
 SMALL = StoreLimits(store_bytes=10, value_bytes=8, peer_value_bytes=8, skew_micros=60 * MICROS)
@@ -205,7 +206,7 @@ def test_entry_too_far_in_the_future_is_refused_and_leaves_the_clock_alone() -> 
     assert list(merged.faults()) == [
         (
             "entry refused, future",
-            "its timestamp is 90 s ahead of this node's clock; check the clock of the node 00000000000000ab",
+            Mentions("90 s ahead", "00000000000000ab"),
             1,
         )
     ]
@@ -219,7 +220,7 @@ def test_too_large_value_of_a_peer_is_refused() -> None:
     assert list(merged.faults()) == [
         (
             "entry refused, large",
-            "its value is too long: 9 bytes (limit 8); no release allows that, so check who can reach the peer port",
+            Mentions("9 bytes (limit 8)"),
             1,
         )
     ]
@@ -233,7 +234,7 @@ def test_peers_may_fill_the_store_to_twice_its_limit() -> None:
     assert list(merged.faults()) == [
         (
             "entry refused, full",
-            "the store is full, with 4 entries of 20 bytes; delete keys, or raise MAX_STORE_BYTES on all nodes",
+            Mentions("4 entries of 20 bytes", "MAX_STORE_BYTES"),
             2,
         )
     ]

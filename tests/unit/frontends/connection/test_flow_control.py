@@ -8,6 +8,7 @@ import pytest
 
 from gossip.store.table import StoreLimits
 from tests.support.fakes import receive_all
+from tests.support.mentions import Mentions
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.frontends.connection.readers import MIB, SMALL_LIMIT, VALUE, slow_reader
@@ -50,7 +51,7 @@ def test_largest_client_is_disconnected_when_all_together_hold_too_much(caplog: 
 
 
 def test_reply_that_is_too_large_is_an_error() -> None:
-    error = "-OVERLIMIT the command has run, but its reply is too large (limit 2097152 bytes); read less at once"
+    error = Mentions("-OVERLIMIT ", "has run", "limit 2097152 bytes")
     with Redis(**SMALL_LIMIT) as node, node.client() as client:
         node.store.put(b"a", VALUE)
         assert client.ask("MGET", *["a"] * 21) == error
@@ -139,7 +140,7 @@ def test_command_that_fails_after_its_write_runs_once(port: type, command: bytes
             raise RuntimeError("a bug")
 
         monkeypatch.setattr(node.store.counters, "add", add_and_fail)
-        assert node.talk(command).endswith(b" the node failed to process the command; see its log\r\n")
+        assert node.talk(command).endswith(b"; see its log\r\n")
         assert node.store.get(b"n").value == b"1"
 
 

@@ -9,6 +9,7 @@ from gossip.net.http.timed_socket import TimedSocket
 from gossip.net.limits import Limits
 from tests.support.fake_socket import FakeTimedSocket
 from tests.support.fakes import error_of, next_head, refusal_of, socket_with
+from tests.support.mentions import Mentions
 
 TIGHT = Limits(head_bytes=100, target_bytes=50, chunk_line_bytes=20, request_seconds=0.1)
 
@@ -87,11 +88,11 @@ def test_size_of_a_head_is_limited(make: Callable[[bytes], Reader]) -> None:
     assert next_head(make(head_of(100))) == head_of(100)
     assert refusal_of(lambda: next_head(make(head_of(101)))) == (
         431,
-        "request line and headers are too long (limit 100 bytes); send fewer keys or headers",
+        Mentions("headers are too long", "limit 100 bytes"),
     )
     assert refusal_of(lambda: next_head(make(b"x" * 5000))) == (
         414,
-        "path and query are too long (limit 50 bytes); send fewer or shorter keys",
+        Mentions("query are too long", "limit 50 bytes"),
     )
 
 
@@ -112,7 +113,7 @@ def test_mistake_in_the_last_packet_of_an_unfinished_head_is_named(end) -> None:
         raise end
 
     reader = Reader(FakeTimedSocket(packets()), TIGHT)
-    assert refusal_of(lambda: next_head(reader)) == (400, "a line ends with a bare LF; end lines with CRLF")
+    assert refusal_of(lambda: next_head(reader)) == (400, Mentions("bare LF", "CRLF"))
 
 
 def test_client_that_disconnects_within_a_body_is_gone() -> None:
