@@ -8,18 +8,19 @@ Invariants:
 - Bounded memory: a file is read in batches of lines, whatever its size.
 """
 
-import io
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, repeat
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
-from gossip.cli.file_lines import MAX_LINE_CHARACTERS, read_lines
+from gossip.cli.file_lines import MAX_LINE_CHARACTERS, Input, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
-from gossip.cli.other_files import START_BYTES, describe, quote_start
+from gossip.input.export_frame import FORMAT, VERSION
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
+from gossip.parsing.text import codec_of
 
-FORMAT, VERSION = "gossipcar-export", 1
+FORMS = "import takes a file that `export` wrote (also in gzip), a seed file, or the URL of a Redis server"
+
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
 
 BATCH_LINES, BATCH_BYTES = 1_000, 256 * 1024
@@ -39,20 +40,26 @@ class Batch(NamedTuple):
     lines: bytes
 
 
-class MayBeSeedFile(DamagedFile):
-    """The input is text, but no export. `lines` yields its content, which a pipe gives only once."""
-
-    def __init__(self, lines: Iterable[bytes], quoted_start: str) -> None:
-        super().__init__("this is not an export" + (quoted_start and f", but text that begins with {quoted_start}"))
-        self.lines = lines
-
-
 def end_line(keys: int) -> bytes:
     """Returns the last line of an export file. It states the number of `keys`, so that truncation can be detected."""
     return json.dumps({"end": True, "keys": keys}).encode() + b"\n"
 
 
-def read_batches(file: io.BufferedReader) -> Iterator[Batch]:
+def is_meant_as_export(file: Input) -> bool:
+    """Returns whether a file begins with an export's header, or is compressed, as only an export may be."""
+    lines = (line.encode() for line in file.start.decode(codec_of(file.start), "replace").split("\n"))
+    return file.is_gzip or _names_format(next(filterfalse(_precedes_header, lines), b""))
+
+
+def _precedes_header(line: bytes) -> bool:
+    return not line.strip() or line.startswith(_KUBECTL_NOTES)
+
+
+def _names_format(line: bytes) -> bool:
+    return any(name.lower() == "format" and value == FORMAT for name, value in _parse_short_object(line).items())
+
+
+def read_batches(file: Input) -> Iterator[Batch]:
     """Reads an export file's header, and returns its lines, one per key, in batches.
 
     Raises OSError or DamagedFile, and so does the iterator.
@@ -108,31 +115,18 @@ def in_batches(lines: Iterable[tuple[int, bytes]]) -> Iterator[Batch]:
 def _read_header(lines: Iterator[tuple[int, bytes]]) -> int:
     """Consumes an export file's lines up to its header, and returns the header's line number. Raises DamagedFile."""
     for number, line in lines:
-        if not line.strip() or line.startswith(_KUBECTL_NOTES):
+        if _precedes_header(line):
             continue
-        # In a seed file, "Version" and "VERSION" are two keys, and no ambiguous field.
-        names_format = FORMAT in _parse_short_object(line).values()
-        header = _parse_frame(number, line, "format", "version") if names_format else {}
+        header = _parse_frame(number, line, "format", "version")
         if header.get("format") != FORMAT:
-            raise _not_an_export(number, line, lines)
+            break
         if header.get("version") != VERSION:
             raise DamagedFile(
                 f"line {number}: the export has version {json.dumps(header.get('version'))}, but this release reads "
                 f"version {VERSION}; import it with the release that wrote it"
             )
         return number
-    raise DamagedFile("it is empty; name a file that `export` wrote, or give `kubectl exec` the option -i")
-
-
-def _not_an_export(number: int, start: bytes, lines: Iterator[tuple[int, bytes]]) -> DamagedFile:
-    """Returns the error for a file that has `start` in place of the header, at line `number`. `lines` is the rest."""
-    rest = (line for _, line in lines)
-    while len(start) < START_BYTES and (line := next(rest, b"")):
-        start += line
-    if description := describe(start[:START_BYTES]):
-        return DamagedFile(f"line {number}: this is not an export, but {description}")
-    content = chain(repeat(b"\n", number - 1), [start], rest)  # errors keep their line numbers
-    return MayBeSeedFile(content, quote_start(start[:START_BYTES]))
+    raise DamagedFile(f"this is not an export; {FORMS}")
 
 
 def _parse_end_line(number: int, line: bytes) -> Mapping[str, Any] | None:

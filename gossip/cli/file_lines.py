@@ -1,17 +1,21 @@
-"""Reads the lines of a file or a pipe, which may be compressed with gzip, and in UTF-8, UTF-16 or UTF-32.
+"""Reads the lines of an export from a file or a pipe, which may be compressed with gzip.
 
 The content decides, because standard input has no name. Memory is bounded, however well the content compresses.
 """
 
 import gzip
 import io
-import json
 import zlib
 from collections.abc import Iterator
 from typing import Any, override
 
+from gossip.parsing.text import codec_of, explain_decode_error
+
 MAX_LINE_CHARACTERS = 33 * 2**20
 """Characters after which a line is split. The line of the largest value, 16 MiB, is shorter."""
+
+_START_BYTES = 8192
+"""Number of bytes within which an export has its header, also in UTF-16."""
 
 _GZIP_MAGIC = b"\x1f\x8b"
 _CHUNK_BYTES = 2**20
@@ -21,12 +25,18 @@ class DamagedFile(Exception):
     """The input is not a complete export that this release can read. The message says why, and names the line."""
 
 
-class _Sniffed(io.RawIOBase):
-    """A stream whose first four bytes are known in advance. `peek` may return fewer from a pipe."""
+class Input(io.RawIOBase):
+    """The bytes of a file or a pipe, whose `start` is known in advance. `peek` may return too few from a pipe."""
 
     def __init__(self, stream: io.BufferedIOBase) -> None:
         self._stream = stream
-        self.start = self._unread = stream.read(4)
+        self._position = stream.tell() if stream.seekable() else None
+        self.start = self._unread = stream.read(_START_BYTES)
+
+    @property
+    def is_gzip(self) -> bool:
+        """Whether the bytes are compressed with gzip."""
+        return self.start.startswith(_GZIP_MAGIC)
 
     @override
     def readable(self) -> bool:
@@ -39,43 +49,39 @@ class _Sniffed(io.RawIOBase):
         buffer[: len(data)] = data
         return len(data)
 
+    def chunks(self) -> Iterator[bytes]:
+        """Yields the bytes as they are."""
+        while chunk := self.read(_CHUNK_BYTES):
+            yield chunk
 
-def read_lines(file: io.BufferedReader) -> Iterator[tuple[int, bytes]]:
-    """Yields (line number, line in UTF-8). Raises OSError or DamagedFile, possibly midway.
+    def unpack(self) -> Input:
+        """Returns the content of gzip data. Raises gzip's errors."""
+        if self._position is None:
+            return Input(gzip.GzipFile(fileobj=io.BufferedReader(self)))
+        # The checksum is at the end, and damaged data may still look like records. So read a file twice; a pipe can't
+        # be.
+        self._stream.seek(self._position)
+        with gzip.GzipFile(fileobj=self._stream, mode="rb") as content:
+            while content.read(_CHUNK_BYTES):
+                pass
+        self._stream.seek(self._position)
+        return Input(gzip.GzipFile(fileobj=self._stream, mode="rb"))
 
-    Invalid characters stay invalid, so that the node refuses their line.
-    """
+
+def read_lines(file: Input) -> Iterator[tuple[int, bytes]]:
+    """Yields (line number, line in UTF-8). Raises OSError or DamagedFile, possibly midway."""
     number = 1
     try:
-        stream = _unpack(file)
-        encoding = json.detect_encoding(stream.start)
-        errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
-        with io.TextIOWrapper(io.BufferedReader(stream), encoding, errors, newline="\n") as text:
+        content = file.unpack() if file.is_gzip else file
+        with io.TextIOWrapper(io.BufferedReader(content), codec_of(content.start), newline="\n") as text:
             while line := text.readline(MAX_LINE_CHARACTERS):
-                yield number, line.encode(errors=errors)
+                yield number, line.encode()
                 number += 1
-    except UnicodeError:
-        raise DamagedFile(f"line {number}: the text is cut off, or is not UTF-8 or UTF-16; export again") from None
+    except UnicodeDecodeError as error:
+        raise DamagedFile(f"{explain_decode_error(error, number)}, or export again") from None
     except EOFError:
         raise DamagedFile("the gzip data is cut off; copy the file again, or export again") from None
     except gzip.BadGzipFile, zlib.error:
         doubt = ", so the values imported from it may be wrong" if number > 1 else ""
         advice = "copy the file again as binary data, without a terminal (`kubectl exec -t`), or export again"
         raise DamagedFile(f"the gzip data is damaged{doubt}; {advice}") from None
-
-
-def _unpack(file: io.BufferedReader) -> _Sniffed:
-    """Returns the content of a file, decompressed if it is gzip data."""
-    position = file.tell() if file.seekable() else None
-    stream = _Sniffed(file)
-    if not stream.start.startswith(_GZIP_MAGIC):
-        return stream
-    if position is None:
-        return _Sniffed(gzip.GzipFile(fileobj=io.BufferedReader(stream)))
-    # The checksum is at the end, and damaged data may still look like records. So read a file twice; a pipe can't be.
-    file.seek(position)
-    with gzip.GzipFile(fileobj=file, mode="rb") as content:
-        while content.read(_CHUNK_BYTES):
-            pass
-    file.seek(position)
-    return _Sniffed(gzip.GzipFile(fileobj=file, mode="rb"))

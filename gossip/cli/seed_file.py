@@ -22,7 +22,7 @@ class SeedSource(NamedTuple):
     """The input of `import`, if that is no export."""
 
     content: str | Iterable[bytes]
-    """A folder's path, or a file's lines."""
+    """A folder's path, or a file's raw bytes in chunks."""
     refusal: str
     """The start of the error for an unusable input."""
 

@@ -7,8 +7,8 @@ import logging
 import re
 
 from gossip.input.json_input import parse_json
-from gossip.input.text import to_utf8
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
+from gossip.parsing.text import decode_text
 from gossip.store.entries.entry import Entry
 from gossip.store.keys.flags import FLAG_PREFIX
 from gossip.store.store import Store
@@ -45,7 +45,7 @@ def explain_emptied(key: bytes, old: Entry | None) -> str:
 def _is_boolean(value: bytes) -> bool:
     """Returns whether a value is a boolean word."""
     try:
-        return len(value) <= _MAX_LENGTH and boolean_of(to_utf8(value).decode()) is not None
+        return len(value) <= _MAX_LENGTH and boolean_of(decode_text(value)) is not None
     except UnicodeDecodeError:
         return False
 

@@ -1,7 +1,7 @@
 """Parses JSON from clients and from the seed file, in particular the object of entries in a bulk write.
 
-- Bounded parsing: nesting depth and the length of numbers are limited, and in a bulk write also the number of strings
-  and brackets. Small input can therefore neither overflow the stack nor take much CPU or memory.
+- Bounded parsing: a bulk write has a limited number of strings and brackets, so small input can't take much CPU or
+  memory. Python itself limits the digits of a number, and raises RecursionError for deep nesting.
 """
 
 import base64
@@ -10,11 +10,10 @@ import math
 import threading
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
-from itertools import accumulate
 from typing import Any, TypeGuard
 
 from gossip.input.errors import InputTooLarge, InvalidInput
-from gossip.input.text import ONE_OBJECT, explain_json_error
+from gossip.input.json_errors import ONE_OBJECT, TOO_DEEP, explain_json_error
 from gossip.input.validation import check_content_type, check_value_size, refuse_marker, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.net.blocking import about_to_block
@@ -31,11 +30,6 @@ _QUOTES_PER_ITEM, _BRACKETS_PER_ITEM = 64, 32
 MAX_JSON_ELEMENTS = 2**20
 """The most elements of arrays and objects that are parsed at once, besides those of a bulk write's keys. Each takes up
 to 30 bytes of memory, so without this limit, memory would grow by many times MAX_VALUE_BYTES."""
-
-_MAX_DEPTH = 20
-
-_MAX_DIGITS = 4300
-"""Maximum number of digits of an integer in JSON, as in Python by default. Longer ones take seconds to convert."""
 
 _ALL_BYTES_BUT_BRACKETS = bytes(set(range(256)) - set(b"[]{}"))
 _WHITESPACE = bytes(byte for byte in range(128) if chr(byte).isspace())
@@ -83,9 +77,11 @@ def load_document(body: bytes, max_items: int, **hooks: Any) -> Any:
     """Parses JSON that may have `max_items` keys, with the `hooks` of `json.loads`. Raises InvalidInput."""
     check_structure(body, max_items)
     try:
-        return json.loads(body.decode("utf-8-sig"), parse_int=_parse_int, **hooks)
+        return json.loads(body.decode("utf-8-sig"), **hooks)
+    except RecursionError:
+        raise InvalidInput(TOO_DEEP) from None
     except ValueError as error:
-        raise InvalidInput(f"this is not valid JSON in UTF-8: {explain_json_error(body, error)}") from None
+        raise InvalidInput(f"this is not valid JSON in UTF-8: {explain_json_error(error)}") from None
 
 
 def parse_entries(
@@ -145,18 +141,11 @@ def parse_lock_for(body: bytes) -> AbstractContextManager[object]:
 
 
 def parse_json(text: bytes) -> Any:
-    """Parses any JSON that is not nested too deeply. Raises ValueError."""
-    if _is_deep(_brackets(text)):
-        raise ValueError(f"it has over {_MAX_DEPTH} levels")
-    return json.loads(
-        text.decode("utf-8-sig"), parse_int=_parse_int, parse_float=_parse_float, parse_constant=_parse_float
-    )
-
-
-def _parse_int(text: str) -> int:
-    if len(text) > _MAX_DIGITS:
-        raise ValueError(f"a number has {len(text)} digits (limit {_MAX_DIGITS})")
-    return int(text)
+    """Parses any JSON. Raises ValueError."""
+    try:
+        return json.loads(text.decode("utf-8-sig"), parse_float=_parse_float, parse_constant=_parse_float)
+    except RecursionError:
+        raise ValueError(TOO_DEEP) from None
 
 
 def _parse_float(text: str) -> float:
@@ -164,13 +153,6 @@ def _parse_float(text: str) -> float:
     if not math.isfinite(number):
         raise ValueError(f"{text} is not a number in JSON")
     return number
-
-
-def _brackets(text: bytes, limit: int | None = None) -> bytes:
-    """Returns the square and curly brackets of a JSON text that are outside strings, at most the first `limit`
-    of them.
-    """
-    return _outside_strings(text).translate(None, _ALL_BYTES_BUT_BRACKETS)[:limit]
 
 
 def _outside_strings(text: bytes) -> bytes:
@@ -184,14 +166,8 @@ def _unescape(text: bytes) -> bytes:
     return text.replace(b"\\\\", b"").replace(b'\\"', b"")
 
 
-def _is_deep(brackets: bytes) -> bool:
-    """Returns whether the brackets of a JSON text nest so deeply that parsing could overflow the stack."""
-    depths = accumulate(1 if bracket in b"[{" else -1 for bracket in brackets)
-    return max(depths, default=0) > _MAX_DEPTH
-
-
 def check_structure(body: bytes, max_items: int) -> None:
-    """Raises InvalidInput if JSON is nested too deeply, or has too many strings or brackets for `max_items` keys.
+    """Raises InvalidInput if JSON has too many strings or brackets for `max_items` keys.
 
     Does not parse the text.
     """
@@ -201,10 +177,7 @@ def check_structure(body: bytes, max_items: int) -> None:
     max_commas = MAX_JSON_ELEMENTS + _QUOTES_PER_ITEM * max_items
     if body.count(b",") > max_commas and _outside_strings(body).count(b",") > max_commas:
         raise too_many
-    brackets = _brackets(body, _BRACKETS_PER_ITEM * max_items + 1)
-    if _is_deep(brackets):
-        raise InvalidInput(_FORM)
-    if len(brackets) > _BRACKETS_PER_ITEM * max_items:
+    if len(_outside_strings(body).translate(None, _ALL_BYTES_BUT_BRACKETS)) > _BRACKETS_PER_ITEM * max_items:
         raise too_many
 
 
@@ -259,7 +232,10 @@ def _is_number(value: object) -> TypeGuard[int | float]:
 
 def _parse_text(key: str, text: object) -> bytes:
     if not isinstance(text, str):
-        typed = json.dumps(text)
+        try:
+            typed = json.dumps(text)
+        except RecursionError:
+            raise InvalidInput(TOO_DEEP) from None
         example = json.dumps({"value": typed if len(typed) <= 40 else "text"})
         raise InvalidInput(f"the value of {key[:100]!r} must be a string; put it in quotes: {example}")
     try:

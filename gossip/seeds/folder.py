@@ -13,10 +13,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from gossip.input.errors import InputTooLarge, InvalidInput
-from gossip.input.text import to_utf8
 from gossip.input.validation import check_value_size, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
+from gossip.parsing.text import decode_text
 
 _CURRENT_VERSION = "..data"
 _ATTEMPTS = 5
@@ -96,7 +96,7 @@ def _read_once(path: str, prefix: str, max_bytes: int, max_value_bytes: int) -> 
 def _without_line_break(content: bytes) -> bytes:
     """Returns a text of one line in UTF-8, without the line break that editors add. Other content stays as it is."""
     with suppress(UnicodeDecodeError):
-        line = to_utf8(content).decode().removesuffix("\n").removesuffix("\r")
+        line = decode_text(content).removesuffix("\n").removesuffix("\r")
         if not re.search(r"[\x00-\x08\x0a-\x1f]", line):
             return line.encode()
     return content

@@ -11,8 +11,8 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
-from gossip.input.text import to_utf8
 from gossip.observability.ignored_input import shown
+from gossip.parsing.text import decode_text
 from gossip.seeds.key_names import name_keys
 from gossip.store.keys.flags import FLAG_PREFIX
 
@@ -118,7 +118,7 @@ def _explain_whole_file(form: Form, deleted: Collection[bytes]) -> str:
 def _assigned_names(text: bytes) -> list[bytes]:
     """Returns the names in a text such as `a=1` or `{"a": 1}`."""
     with suppress(UnicodeDecodeError):
-        return _ASSIGNED_NAME.findall(to_utf8(text))
+        return _ASSIGNED_NAME.findall(decode_text(text).encode())
     return []
 
 

@@ -11,7 +11,9 @@ from itertools import islice
 from typing import Any
 
 from gossip.input.errors import InvalidInput
+from gossip.input.export_frame import is_frame
 from gossip.input.flag_types import explain_quoted_number
+from gossip.input.json_errors import TOO_DEEP
 from gossip.input.json_input import (
     InvalidExpiry,
     check_form,
@@ -22,7 +24,6 @@ from gossip.input.json_input import (
 from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
-from gossip.seeds.other_formats import explain_object, explain_text
 
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
 
@@ -69,7 +70,7 @@ def parse_seeds(text: bytes, prefix: str, max_keys: int, max_value_bytes: int) -
     del text  # a large file must not stay in memory beside its items
     are_strings = [*map(_says_string, values.values())]
     for key, value in values.items():
-        values[key] = _as_entry(key, value, values, example)
+        values[key] = _as_entry(key, value, example)
     try:
         items, problems = parse_entries(values, max_value_bytes, _refuse_ttl)
     except _HasTtl:
@@ -105,25 +106,27 @@ def _parse_object(text: bytes, max_keys: int, example: str) -> _Object:
     try:
         values = load_document(text, max_keys, parse_float=_Decimal, object_pairs_hook=_Object)
     except InvalidInput as error:
-        other_format = explain_text(text)
-        reason = f"{other_format}, or" if other_format else f"{error};"
-        raise InvalidInput(f"{reason} write {example}") from None
+        raise InvalidInput(f"{error}; write {example}") from None
     if not isinstance(values, _Object):
         raise InvalidInput(f"it is no JSON object; write {example}")
+    if is_frame(values):
+        raise InvalidInput(f"it is a part of an export; write {example}")
     check_form(values)
     return values
 
 
-def _as_entry(key: str, value: object, file: _Object, example: str) -> dict[str, Any]:
+def _as_entry(key: str, value: object, example: str) -> dict[str, Any]:
     """Returns a key's value in the file as an entry of a bulk write. Raises InvalidInput."""
     if isinstance(value, dict):
         if lacks_value(key, value):
-            raise InvalidInput(f"{explain_object(key, value, file)}, or write {example}, and {_OBJECT_FORM}")
+            raise InvalidInput(f'{key[:100]!r} is an object without "value"; write {example}, and {_OBJECT_FORM}')
         return value
     if isinstance(value, str):
         return {"value": value}
     try:
         return {"value": _to_json(value)}
+    except RecursionError:
+        raise InvalidInput(f"{TOO_DEEP}; put the value of {key[:100]!r} into a string") from None
     except ValueError:
         problem = f"the value of {key[:100]!r} has a number that is not finite"
         raise InvalidInput(f"{problem}; put the number in quotes") from None

@@ -9,8 +9,8 @@ from gossip.clock import wall_micros
 from gossip.config.settings import SettingError, Settings
 from gossip.input.errors import InputTooLarge, InvalidInput
 from gossip.input.flag_types import without_env_syntax
-from gossip.input.text import to_utf8
 from gossip.keyspace.attributes import Item
+from gossip.parsing.text import decode_text, explain_decode_error
 from gossip.seeds.folder import read_folder
 from gossip.seeds.guard import Form, explain_form
 from gossip.seeds.parser import example_for, parse_seeds
@@ -114,6 +114,6 @@ def _join(pieces: Iterable[bytes], limit: int) -> bytes:
         if len(text) > limit:
             raise InputTooLarge(f"it has over {limit} bytes (the limit follows MAX_STORE_BYTES)")
     try:
-        return to_utf8(bytes(text))
+        return decode_text(text).encode()
     except UnicodeDecodeError as error:
-        raise InvalidInput(str(error)) from None
+        raise InvalidInput(explain_decode_error(error)) from None

@@ -19,8 +19,8 @@ from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.watch import STREAM, Watcher
 from gossip.input.flag_types import boolean_of
+from gossip.input.json_errors import TOO_DEEP
 from gossip.input.json_input import MAX_JSON_ELEMENTS, parse_json, parse_lock_for
-from gossip.input.text import to_utf8
 from gossip.keyspace.effect import READ
 from gossip.net.blocking import about_to_block
 from gossip.net.http.request import BodyLimit, Request
@@ -28,6 +28,7 @@ from gossip.net.http.response import Headers, HttpError, Response
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
+from gossip.parsing.text import decode_text
 from gossip.store.entries.entry import Entry
 from gossip.store.keys.flags import FLAG_PREFIX
 
@@ -48,6 +49,10 @@ _evaluation_lock = threading.Lock()
 
 Parsing 1 MB of JSON may take 30 MB of memory, and because of the GIL two threads would not be faster than one.
 """
+
+_MAX_DEPTH = 20
+"""Levels of JSON up to which a flag is served as JSON, and not as a string. All flags share one response, which the
+node must be able to encode, and each client to parse."""
 
 
 class _Evaluation(NamedTuple):
@@ -218,7 +223,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     UTF-8, with or without a byte order mark, or UTF-16 with one.
     """
     try:
-        text = to_utf8(shown_value(entry)).decode()
+        text = decode_text(shown_value(entry))
     except UnicodeDecodeError:
         raise _EvaluationError(
             "PARSE_ERROR", "the value of this flag is not valid UTF-8; write it as text or JSON"
@@ -228,7 +233,7 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     value: Any = boolean_of(text)
     if value is None:
         try:
-            value = parse_json(text.encode())
+            value = _parse_value(text)
         except ValueError:
             # A one-line flag value loses its final line break, which editors and `echo` add.
             line = text.rstrip("\r\n")
@@ -237,6 +242,18 @@ def _evaluate(key: bytes, entry: Entry) -> dict[str, Any]:
     content = {"reason": "DEFAULT"} if value is None else {"value": value, "reason": "STATIC"}
     # Some OpenFeature client libraries require a `variant`, a name for the flag's value, so there always is one.
     return {"key": _name(key), **content, "variant": "default"}
+
+
+def _parse_value(text: str) -> Any:
+    """Returns the value of a flag that is JSON of at most `_MAX_DEPTH` levels. Raises ValueError."""
+    value = parse_json(text.encode())
+    level = [value]
+    for _ in range(_MAX_DEPTH):
+        containers = (each for each in level if isinstance(each, (list, dict)))
+        level = [member for each in containers for member in (each.values() if isinstance(each, dict) else each)]
+    if any(isinstance(each, (list, dict)) for each in level):
+        raise ValueError(TOO_DEEP)
+    return value
 
 
 def _json_response(status: int, content: object) -> Response:

@@ -2,10 +2,6 @@
 
 import gzip
 import json
-import re
-import shlex
-import shutil
-import subprocess
 
 import pytest
 import requests
@@ -46,7 +42,8 @@ def check(**environ):
 
 @pytest.mark.parametrize(("text", "kind"), [(SEEDS, b"seed file"), (EXPORT, b"export")])
 def test_keys_that_the_file_lacks_are_deleted_under_the_prefix(text, kind, client, import_file):
-    for content in (text, "\ufeff" + text.replace("\n", "\r\n"), text.encode("utf-16"), gzip.compress(text.encode())):
+    packed = [gzip.compress(text.encode())] if kind == b"export" else []
+    for content in (text, "\ufeff" + text.replace("\n", "\r\n"), text.encode("utf-16"), *packed):
         client.put(BEFORE[2], "1")
         assert import_file(content)[:2] == (0, b"imported 2 keys\n")
         assert import_file(content, "--prune", "flags/") == (0, b"imported 2 keys; pruned 1 key\n", "")
@@ -243,37 +240,6 @@ def test_export_takes_no_seed_prefix_and_a_folder_needs_one(arguments, message, 
     assert check(SEED_PREFIX="a/") == (0, b"a valid export with 2 keys\n", "")
 
 
-FLAGD = {
-    "$schema": "https://flagd.dev/schema/v0/flags.json",
-    "flags": {
-        "a": {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "off", "targeting": {}},
-        "b": {"state": "ENABLED", "variants": {"x": {"c": 1}}, "defaultVariant": "x"},
-        "c": {"state": "DISABLED", "variants": {"on": True}, "defaultVariant": "on"},
-    },
-}
-
-
-@pytest.mark.parametrize(
-    ("text", "cause", "b"),
-    [
-        ('{"a": {"prod": false, "dev": true}, "b": "x"}', """'a' is an object without "value\"""", b"x"),
-        ('{"flags": {"a": false, "b": 3}}', """'flags' is an object without "value\"""", b"3"),
-        ("# flags\na: false\nb: bike\n", "it looks like YAML", b"bike"),
-        (json.dumps(FLAGD), "it looks like a file of flagd", b'{"c":1}'),
-    ],
-    ids=["environments", "nested", "YAML", "flagd"],
-)
-def test_other_format_deletes_nothing_and_its_advice_converts_it(text, cause, b, client, import_file):
-    options = "--seed-prefix=flags/", "--prune=flags/"
-    status, _, error = import_file(text, *options)
-    assert (status, cause in error, [*client.keys()]) == (4, True, BEFORE)
-    command = shlex.split(re.search("`([jy]q .*?)`", error)[1])
-    if not shutil.which(command[0]):
-        pytest.skip(f"{command[0]} is not installed (Debian: jq; conda-forge: go-yq)")
-    assert import_file(subprocess.check_output(command), *options)[::2] == (0, "")
-    assert {key: entry.value for key, entry in client.entries("flags/")} == {"flags/a": b"false", "flags/b": b}
-
-
 def test_last_flag_can_be_removed(client, import_file):
     assert import_file("{}", "--prune=flags/")[0] == 0
     assert [*client.keys()] == ["config/a", "session"]
@@ -308,11 +274,8 @@ def test_keys_that_are_too_long_for_a_url_are_pruned(length, client, import_file
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("---\nbeta: true\n", "it looks like YAML"),
-        ("# flags\r\nbeta: true\r\n", "it looks like YAML"),
-        ("# flags\nBETA=true\n", "it looks like a .env, TOML or properties file"),
-        ("export BETA=true\n", "it looks like a .env, TOML or properties file"),
-        ("[flags]\nbeta = true\n", "it looks like a .env, TOML or properties file"),
+        ("---\nbeta: true\n", "not valid JSON"),
+        ("BETA=true\n", "not valid JSON"),
         ('# flags\n{"flags/a": 1}', "remove the comment"),
         ('["flags/a"]', "it is no JSON object"),
     ],

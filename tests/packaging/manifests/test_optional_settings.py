@@ -1,11 +1,7 @@
 """The lines that the installs show for CACHE_PREFIXES and SEED_FILE reach the node as they are meant."""
 
-import re
-import subprocess
-
 import pytest
 
-from gossip.seeds.other_formats import explain_text
 from tests.packaging.docs.kubernetes_api import merge
 from tests.packaging.manifests.documented import (
     BLOCK,
@@ -26,7 +22,7 @@ from tests.packaging.manifests.documented import (
     with_generated_flags,
     write_chart,
 )
-from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, kubectl_or_skip, parse
+from tests.packaging.manifests.manifest import VERSIONS, Manifest, helm, parse
 from tests.packaging.manifests.workloads import workload
 from tests.support.nodes import ROOT
 
@@ -99,20 +95,3 @@ def test_config_map_of_flags_is_mounted_where_the_node_reads_it(install, tmp_pat
     (name,) = generated or ["shop-flags"]
     (volume,) = [each["name"] for each in manifest.pod["volumes"] if each.get("configMap") == {"name": name}]
     assert [each["mountPath"] for each in manifest.node["volumeMounts"] if each["name"] == volume] == ["/etc/flags"]
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "export pay=off\nexport note=export all\n",
-        "# flags\r\npay=off\r\n  export\tnote=export all\r\n",
-        "pay=off\nnote=export all\n",
-    ],
-    ids=["export", "export in a later line", "no export"],
-)
-def test_command_that_is_advised_for_an_env_file_makes_its_config_map(text, tmp_path):
-    kubectl_or_skip()
-    (tmp_path / "FILE").write_text(text)
-    command = re.search("`(.*)`", explain_text(text.encode()))[1].replace("NAME", "flags")
-    made = subprocess.check_output(f"{command} --dry-run=client -o yaml", shell=True, cwd=tmp_path, text=True)
-    assert [each["data"] for each in parse(made)] == [{"pay": "off", "note": "export all"}]

@@ -1,18 +1,16 @@
-"""The files that `import` reads: those of earlier releases, compressed and re-encoded ones, and other files."""
+"""The files that `import` reads: those of earlier releases, and compressed, re-encoded and damaged ones."""
 
-import bz2
 import gzip
 import io
 import json
 import random
-import tarfile
 import tracemalloc
-import zipfile
 from pathlib import Path
 
 import pytest
 
 from gossip.cli.export_file import DamagedFile, read_batches
+from gossip.cli.file_lines import Input
 from tests.support.fakes import text_of
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
@@ -26,7 +24,6 @@ EXPORT_OF_0_6, EXPORT_OF_0_9, EXPORT_OF_0_10, EXPORT_OF_0_11, EXPORT_OF_0_12 = (
 HEADER = '{"format": "gossipcar-export", "version": 1}\n'
 RECORD = '{"key": "a", "value": "é"}\n'
 EXPORT = HEADER + RECORD + '{"end": true, "keys": 1}\n'
-OBJECTS = [json.loads(line) for line in EXPORT.splitlines()]
 
 
 class Pipe(io.RawIOBase):
@@ -43,7 +40,7 @@ class Pipe(io.RawIOBase):
 
 
 def batches_of(content, source=io.BytesIO):
-    return read_batches(io.BufferedReader(source(content.encode() if isinstance(content, str) else content)))
+    return read_batches(Input(io.BufferedReader(source(content.encode() if isinstance(content, str) else content))))
 
 
 def records_in(content, source=io.BytesIO):
@@ -142,7 +139,7 @@ def test_export_of_a_release_with_sorted_sets_is_imported_whole(export, keys):
 
 @pytest.mark.parametrize("source", [io.BytesIO, Pipe])
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_compression_and_encoding_are_found_by_the_content(source, pack, encoding):
     assert records_in(pack(EXPORT.encode(encoding)), source) == RECORD
 
@@ -167,51 +164,11 @@ def test_header_and_end_line_count_in_any_letter_case():
     )
 
 
-def archive(kind):
-    file = io.BytesIO()
-    if kind == "zip":
-        with zipfile.ZipFile(file, "w") as zipped:
-            zipped.writestr("map.jsonl", EXPORT)
-    else:
-        with tarfile.open(fileobj=file, mode="w:gz") as tar:
-            tar.addfile(tarfile.TarInfo("map.jsonl"))
-    return file.getvalue()
-
-
-@pytest.mark.parametrize(
-    ("content", "found"),
-    [
-        (b"REDIS0010\xfa\tredis-ver", "an RDB dump of Redis; start a Redis server with this file, and run `import"),
-        (gzip.compress(b"VALKEY080\xfa"), "an RDB dump of Redis"),
-        (b"*2\r\n$6\r\nSELECT\r\n", "an append-only file of Redis"),
-        (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "the manifest of Redis' append-only files"),
-        ("\n".join(json.dumps(line, indent=2) for line in OBJECTS), "JSON with several lines for each object"),
-        (json.dumps(OBJECTS, indent=2), "a JSON array, as `jq -s` writes it; pipe it through `jq -c '.[]'`"),
-        (json.dumps(OBJECTS * 100), "a JSON array"),
-        (HEADER[:40], "a damaged part of one; export again"),
-        (RECORD, "records without a header; if they are a part of an export, export again"),
-        (bz2.compress(EXPORT.encode()), "a bzip2 file; pipe it through `bzip2 -dc`"),
-        (b"\xfd7zXZ\0\0", "an xz file"),
-        (b"\x28\xb5\x2f\xfd\x04", "a zstd file"),
-        (archive("zip"), "a zip archive"),
-        (archive("tar"), "a tar archive"),
-        (gzip.compress(gzip.compress(EXPORT.encode())), "gzip data within another file"),
-        (b"\x89PNG\r\n", "binary data; name a file that `export` wrote"),
-        ("\x1b[2Jtext", "binary data"),
-    ],
-    ids=lambda value: "",
-)
-def test_other_file_is_named(content, found):
-    assert error_for(content).startswith(f"line 1: this is not an export, but {found}")
-
-
-@pytest.mark.parametrize(
-    ("content", "start"),
-    [("error: pod not found\r\nmore", "error: pod not found"), ("x" * 5000, "x" * 60 + "...")],
-    ids=len,
-)
-def test_start_of_other_text_is_quoted(content, start):
-    assert error_for(content) == f"this is not an export, but text that begins with `{start}`"
+@pytest.mark.parametrize(("encoding", "invalid"), [("utf-8", b"\xe9"), ("utf-16", b"\xdc\xdc")])
+@pytest.mark.parametrize("records", [0, 1000])
+def test_byte_that_is_no_text_is_refused_with_its_line(encoding, invalid, records):
+    content = (HEADER + RECORD * records).encode(encoding) + invalid + b"more"
+    assert error_for(content).startswith(f"line {records + 2} has the byte {invalid[0]:#x};")
 
 
 @pytest.mark.slow

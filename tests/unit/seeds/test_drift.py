@@ -128,7 +128,7 @@ def test_changed_file_that_is_too_large_is_not_compared(tmp_path):
 def test_file_that_has_become_unusable_is_named(tmp_path):
     mount = Mount(tmp_path / "flags.json", {"a": "1"}, {"a": 1})
     mount.change("a: 1")
-    assert "cannot be used: it looks like YAML" in mount.file.error
+    assert "cannot be used: this is not valid JSON" in mount.file.error
     mount.change('{"a": 1, "expired": {"value": "", "expiry": 1600000000000000}}')
     assert (mount.file.error, mount.drift.warning) == ("", "")
 
