@@ -83,14 +83,17 @@ class SourceConnection:
     def log_in(self) -> None:
         """Sends the URL's user and password, if it has any."""
         user = () if self._url.user in (b"", b"default") else (self._url.user,)
-        reply = None
-        for password in self._url.passwords or ((b"",) if user else ()):
-            reply = self.call("AUTH", *user, password)
-            if isinstance(reply, ErrorReply) and "wrong number" in reply.text:  # Redis 5 has no users
-                reply = self.call("AUTH", password)
-            if not isinstance(reply, ErrorReply):
-                return
-        if reply is None or "without any password" in reply.text or "no password is set" in reply.text:
+        password = self._url.password
+        if not (user or password):
+            return
+        reply = self.call("AUTH", *user, password)
+        if isinstance(reply, ErrorReply) and "wrong number" in reply.text:  # Redis 5 has no users
+            reply = self.call("AUTH", password)
+        if (
+            not isinstance(reply, ErrorReply)
+            or "without any password" in reply.text
+            or "no password is set" in reply.text
+        ):
             return
         # The error is never quoted, because it may repeat the password, or a part of it.
         reason = next((reason for text, reason in _LOGIN_ERRORS.items() if text in reply.text), _WRONG_LOGIN)

@@ -16,7 +16,7 @@ from gossip.cli.redis_import.connection import (
 )
 from gossip.cli.redis_import.keys import MEMORY_SAMPLES, Key
 from gossip.cli.redis_import.source_types import SOURCE_TYPES
-from gossip.cli.redis_import.url import AUTH_VARIABLE, NO_CLUSTER, NO_SENTINEL, RedisUrl
+from gossip.cli.redis_import.url import AUTH_VARIABLE, RedisUrl
 from gossip.store.entries.value_types import STRING
 
 SCAN_COUNT = 250
@@ -25,6 +25,14 @@ SCAN_COUNT = 250
 _MAX_PROBED_DATABASES = 1_024
 """Number of databases that are tried one by one if INFO is forbidden."""
 
+_NO_SENTINEL = (
+    "import can't read through Redis Sentinel; name the master itself, whose address `SENTINEL "
+    "GET-MASTER-ADDR-BY-NAME` returns"
+)
+_NO_CLUSTER = (
+    "import can't read a Redis Cluster, whose keys are spread over several servers; copy them to a single Redis "
+    "first, or move without them"
+)
 _CLUSTER_ERRORS = ("MOVED", "ASK", "CLUSTERDOWN")
 _COMMAND_ERRORS = ("ERR", "NOPERM", "WRONGTYPE", "NOPROTO")
 """The codes of errors that concern one command. Any other, such as LOADING, says that the source can't be read."""
@@ -61,14 +69,12 @@ class Server:
             )
         modes = {fields.get(name) for name in ("redis_mode", "server_mode", "mode")}
         if "sentinel" in modes:
-            raise SourceError(f"{self.url.address}: {NO_SENTINEL}")
+            raise SourceError(f"{self.url.address}: {_NO_SENTINEL}")
         if "cluster" in modes:
-            raise SourceError(f"{self.url.address}: {NO_CLUSTER}")
+            raise SourceError(f"{self.url.address}: {_NO_CLUSTER}")
 
     def warnings(self) -> Iterator[str]:
         """Yields the reasons for which the keys may not be those that the user expects."""
-        if self.url.ignored:
-            yield f"these options of the URL are ignored: {', '.join(self.url.ignored)}"
         if (self.info("replication") or {}).get("master_link_status") == "down":
             yield f"{self.url.address} is a replica that has lost its primary, so its data may be old: name the primary"
 
@@ -95,7 +101,7 @@ class Server:
     def _check_error(self, error: ErrorReply) -> None:
         address = self.url.address
         if error.code in _CLUSTER_ERRORS or "in cluster mode" in error.text:
-            raise SourceError(f"{address}: {NO_CLUSTER}")
+            raise SourceError(f"{address}: {_NO_CLUSTER}")
         if error.code == "NOAUTH":
             raise SourceError(
                 f"{address} needs a password; put it into the URL, as redis://:PASSWORD@HOST or "

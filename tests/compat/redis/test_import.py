@@ -180,7 +180,7 @@ def test_user_needs_only_rights_to_read(source, port, node, rights, path, status
     source.hset("b", "f", "v")
     redis.Redis("127.0.0.1", port, 2).set("c", 1)
     source.execute_command("ACL SETUSER reader reset on >s3cret@/%41", *rights.split())
-    actual, output, errors = run_import(node, f"redis://reader:s3cret@/%41@127.0.0.1:{port}{path}")
+    actual, output, errors = run_import(node, f"redis://reader:s3cret@%2F%2541@127.0.0.1:{port}{path}")
     assert (actual, message in output + errors) == (status, True), output + errors
     assert "s3cret" not in output + errors
 

@@ -1,4 +1,4 @@
-"""The URL of `import redis://…`: the forms that people have in REDIS_URL, and errors without passwords."""
+"""The URL of `import redis://…`: its forms, and errors without passwords."""
 
 import random
 import string
@@ -20,50 +20,19 @@ HOST = Address("host", 6379)
     [
         ("redis://host", RedisUrl(HOST)),
         ("REDIS://host/", RedisUrl(HOST)),
-        (" 'valkey://host:6379'\r\n", RedisUrl(HOST)),
-        ('"redis://host/0"', RedisUrl(HOST, 0)),
+        (" valkey://host:6379\r\n", RedisUrl(HOST)),
+        ("redis://host/0", RedisUrl(HOST, 0)),
         ("redis://host/3/", RedisUrl(HOST, 3)),
-        (
-            "redis://host/1?db=2&socket_timeout=5&decode_responses=True",
-            RedisUrl(HOST, 2, ignored=("socket_timeout", "decode_responses")),
-        ),
-        ("redis://host?database=2", RedisUrl(HOST, 2)),
-        ("redis://host?auth=pw", RedisUrl(HOST, passwords=(b"pw",))),
-        ("redis://host?password=p&w=d", RedisUrl(HOST, passwords=(b"p",), ignored=("...",))),
-        *(
-            (f"redis://:pw@host?{option}", RedisUrl(HOST, tls=Tls(), passwords=(b"pw",)))
-            for option in (
-                "tls=true",
-                "TLS=1",
-                "tls",
-                "scheme=tls",
-                "useSsl=true",
-                "db=;tls=true",
-                "sslmode=require",
-                "tls_enabled=1",
-                "db=, useSsl=true",
-                "ssl=true&starttls=false",
-            )
-        ),
-        ("redis://pw@host?auth=true", RedisUrl(HOST, passwords=(b"pw",))),
-        ("rediss://host?skip_verify=", RedisUrl(HOST, tls=Tls())),
-        ("redis://host?tls=false", RedisUrl(HOST)),
-        ("redis://host?ssl_ca_certs=ca.crt", RedisUrl(HOST, ignored=("ssl_ca_certs",))),
-        ("rediss://host?skip_verify=true", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),
         ("redis://[::1]:7000/1", RedisUrl(Address("::1", 7000), 1)),
         ("redis://my_redis.default.svc.:1", RedisUrl(Address("my_redis.default.svc.", 1))),
-        ("redis://:pw@host", RedisUrl(HOST, passwords=(b"pw",))),
-        ("redis://pw@host", RedisUrl(HOST, passwords=(b"pw",))),
+        ("redis://:pw@host", RedisUrl(HOST, password=b"pw")),
         ("redis://:@host", RedisUrl(HOST)),
-        ("redis://ann:pw@host", RedisUrl(HOST, user=b"ann", passwords=(b"pw",))),
-        ("redis://ann@example.org:p@s:s/1?#@host", RedisUrl(HOST, user=b"ann@example.org", passwords=(b"p@s:s/1?#",))),
-        ("redis://ann:12/3?a=b@host", RedisUrl(HOST, user=b"ann", passwords=(b"12/3?a=b",))),
-        ("redis://:p%40w@host", RedisUrl(HOST, passwords=(b"p@w", b"p%40w"))),
-        ("redis://host?username=ann&password=p@w+", RedisUrl(HOST, user=b"ann", passwords=(b"p@w+",))),
+        ("redis://ann:pw@host", RedisUrl(HOST, user=b"ann", password=b"pw")),
+        ("redis://ann@example.org:p@s:s+@host", RedisUrl(HOST, user=b"ann@example.org", password=b"p@s:s+")),
+        ("redis://:p%40w%2F@host", RedisUrl(HOST, password=b"p@w/")),
         ("rediss://host", RedisUrl(HOST, tls=Tls())),
         ("valkeys://host?ssl_cert_reqs=required", RedisUrl(HOST, tls=Tls())),
-        ("redis://host?ssl=True", RedisUrl(HOST, tls=Tls())),
-        ("rediss://host?ssl_cert_reqs=CERT_NONE", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),
+        ("rediss://host?ssl_cert_reqs=None", RedisUrl(HOST, tls=Tls(verifies=False, checks_hostname=False))),
         ("rediss://host?ssl_check_hostname=false", RedisUrl(HOST, tls=Tls(checks_hostname=False))),
         ("rediss://host?ssl_ca_certs=%2Ftls/a@b.crt", RedisUrl(HOST, tls=Tls(ca_file="/tls/a@b.crt"))),
     ],
@@ -75,20 +44,18 @@ def test_url_is_parsed(text, expected):
 
 def test_password_may_come_from_the_environment_but_that_of_the_url_wins():
     environment = {"REDISCLI_AUTH": "p%40"}
-    assert parse_url("redis://ann@host", environment) == RedisUrl(HOST, user=b"ann", passwords=(b"p%40",))
-    assert parse_url("redis://:own@host", environment).passwords == (b"own",)
+    assert parse_url("redis://ann@host", environment) == RedisUrl(HOST, user=b"ann", password=b"p%40")
+    assert parse_url("redis://:own@host", environment).password == b"own"
 
 
 @pytest.mark.slow
-def test_any_password_is_found_whether_it_is_encoded_or_not():
+def test_any_password_is_found_if_it_is_encoded():
     choose = random.Random(1)
     for _ in range(2000):
         password = "".join(choose.choices(string.punctuation + "@:/?%09af é", k=choose.randint(1, 12)))
-        user, rest = choose.choice(["", "ann"]), choose.choice(["", "/", ":6379/0", "?db=0"])
-        for typed in (password, quote(password, safe="")):
-            url = parse_url(f"redis://{user}:{typed}@host{rest}", {})
-            assert (url.address, url.user) == (HOST, user.encode())
-            assert password.encode() in url.passwords
+        user, rest = choose.choice(["", "ann"]), choose.choice(["", "/", ":6379/0"])
+        url = parse_url(f"redis://{user}:{quote(password, safe='')}@host{rest}", {})
+        assert (url.address, url.user, url.password) == (HOST, user.encode(), password.encode())
 
 
 def test_any_text_is_parsed_or_refused():
@@ -106,18 +73,29 @@ def test_any_text_is_parsed_or_refused():
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
-        (["import", "redsi://:s3cret@host"], "no such file, and it is no URL of a Redis server"),
-        (["import", "redis:/:s3cret@host"], "no such file, and it is no URL of a Redis server"),
-        (["import", "REDIS_URL=redis://:s3cret@host"], "no such file, and it is no URL of a Redis server"),
-        (["import", "host:6379,password=s3cret"], "no such file, and it is no URL of a Redis server"),
+        (["import", "redsi://:s3cret@host"], "no URL of a Redis"),
+        (["import", "redis:/:s3cret@host"], "no URL of a Redis"),
+        (["import", "REDIS_URL=redis://:s3cret@host"], "no URL of a Redis"),
+        (["import", "host:6379,password=s3cret"], "no URL of a Redis"),
         (["import", "host:6379"], "which has the form redis://"),
         (["import", "redis://:s3cret"], "the URL needs one valid host"),
         (["import", "redis://ann:s3cret"], "the URL needs one valid host"),
         (["import", "redis://:s3cret@host:99999"], "the URL needs one valid host"),
         (["import", "redis://:s3cret@a:1,b:2"], "the URL needs one valid host"),
-        (["import", "redis://host?db=s3cret"], "db must be the number of a database"),
-        (["import", "redis+sentinel://:s3cret@host/main"], "can't read through Redis Sentinel"),
-        (["import", "redis+cluster://:s3cret@host"], "can't read a Redis Cluster"),
+        (["import", "redis://:s3cret/@host"], "percent-encode"),
+        (["import", "redis://ann:12#s3cret@host"], "percent-encode"),
+        (["import", "redis://:[s3cret@host"], "percent-encode"),
+        (["import", "redis://ann:12/3?s3cret=b@host"], "unknown or repeated option"),
+        (["import", "redis://:s3cret@host?ssl=true"], "unknown or repeated option"),
+        (["import", "redis://:s3cret@host?tls"], "unknown or repeated option"),
+        (["import", "redis://:s3cret@host?db=1"], "unknown or repeated option"),
+        (["import", "redis://:s3cret@host?ssl_ca_certs=ca.crt"], "only rediss://"),
+        (["import", "rediss://host?password=s3cret"], "takes options: ssl_ca_certs, "),
+        (["import", "rediss://host?ssl_cert_reqs=none&ssl_cert_reqs=s3cret"], "repeated option"),
+        (["import", "rediss://host?ssl_cert_reqs=s3cret"], "must be required, optional or none"),
+        (["import", "rediss://host?ssl_check_hostname="], "must be true or false"),
+        (["import", "redis+sentinel://:s3cret@host/main"], "has the form redis://"),
+        (["import", "redis+cluster://:s3cret@host"], "has the form redis://"),
         (["import", "rediss://:s3cret@host?ssl_ca_certs=/none"], "ssl_ca_certs: No such file or directory"),
         (["import", "redis://:my", "s3cret@host"], "unrecognized arguments: ...; name one file, or one URL in quotes"),
         (["import", "redis://host", "-a", "s3cret"], "unrecognized arguments: -a ...;"),
@@ -152,7 +130,7 @@ def test_file_that_exists_is_no_url(tmp_path, monkeypatch):
 @pytest.mark.parametrize("argument", ["host:6379?auth=hunter2", "host?pass=hunter2", "host:6379,password=hunter2"])
 def test_address_without_a_scheme_keeps_its_password_out_of_the_error(argument):
     _, _, errors = run(["import", argument], {})
-    assert "it is no URL of a Redis server" in errors
+    assert "no URL of a Redis" in errors
     assert "hunter2" not in errors
 
 
