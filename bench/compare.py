@@ -208,7 +208,7 @@ def compare_command(row: CommandRow, clusters: Sequence[servers.Cluster], count:
 def main(arguments: list[str]) -> None:
     parser = argument_parser("compare", __doc__)
     parser.add_argument(
-        "other", help="a release such as 0.15.0, a git revision, or a folder that contains gossipcar.py"
+        "other", help="a release such as 0.16.0, a git revision, or a folder that contains gossipcar.py"
     )
     parser.add_argument("--commands", action="store_true", help="go through the Redis command table")
     parser.add_argument(

@@ -160,7 +160,7 @@ def clusters_of(roots: Sequence[Path], size: int, *flags: str, **options: bool) 
 def find_code(version: str, scratch: Path) -> Path:
     """Returns the folder with a version's code: `version` if that is a folder, else `scratch` with the code.
 
-    `version` may be a git revision, or a release such as `0.15.0`, which needs no tag.
+    `version` may be a git revision, or a release such as `0.16.0`, which needs no tag.
     """
     if (Path(version) / "gossipcar.py").is_file():
         return Path(version).resolve()

@@ -103,12 +103,6 @@ def http_get(headers: bytes = _REQUESTS_HEADERS) -> Workload:
     return Workload("http", requests, http_reply((b"200",), VALUE_BYTES))
 
 
-def http_listing() -> Workload:
-    """Returns `GET /keys` for 1,000 keys with their values."""
-    requests = _traced([(b"GET /keys?limit=1000&values=true HTTP/1.1\r\n", b"")])
-    return Workload("http", requests, http_reply((b"200",), 100 * VALUE_BYTES))
-
-
 def http_json_get() -> Workload:
     """Returns `GET /map?k=<key>` as axios sends it, which accepts JSON."""
     return http_get(_AXIOS_HEADERS)

@@ -9,7 +9,6 @@ import pytest
 from bench import atomic, compare, servers
 from bench.__main__ import SUBCOMMANDS, main
 from bench.rivals.installation import missing_packages
-from tests.support.netns.network import namespaces_or_skip
 from tests.support.nodes import ROOT
 
 TINY = ("--runs=1", "--seconds=0.02")
@@ -20,28 +19,17 @@ TINY_RUNS = {
     "rivals": [f"--beside={ROOT}", "--samples=1"],
     "clients": [f"--beside={ROOT}", *TINY],
     "atomic": ["--only=hashes", *TINY],
-    "deltas": TINY,
-    "bursts": [str(ROOT), "--only=misses"],
     "compare": [str(ROOT), "--samples=1"],
-    "saturation": [f"--beside={ROOT}", *TINY],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
     "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],
-    "messages": ["--nodes=2", "--rates=100", "--seconds=0.2"],
-    "watchers": ["--watchers=2", "--values=300", "--rate=100", "--seconds=0.5"],
-    "rate-limits": ["--nodes=2", "--max=5", "--per=1", "--load=2", "--windows=2"],
     "delays": ["--keys=2000", "export", "GET"],
     "bootstrap": ["--entries=1000", "--setex"],
     "redis-import": ["--sessions=100", "--runs=1"],
-    "anti-entropy": ["--sizes=1000"],
-    "rollout": ["--seconds=0.2"],
     "memory": ["--max-entries=1000"],
     "sessions": ["--counts", "0", "100"],
     "full-map": ["--mebibytes=1"],
-    "ageing": ["transactions", "--hours=1", "--scale=0.05"],
     "cache-hits": ["--reads=1000"],
-    "peers": ["--sizes=10", "--records=10"],
-    "simulate": ["--max-nodes=100", "--max-runs=1"],
     "pictures": ["--folder={scratch}"],
 }
 """The options with which the release run tries each subcommand."""
@@ -93,8 +81,6 @@ def pytest_generate_tests(metafunc):
 
 
 def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
-    if tried_subcommand == "rollout":
-        namespaces_or_skip()
     if tried_subcommand == "rivals" and (missing := missing_packages()):
         pytest.skip(f"unavoidable: CI doesn't install the rivals; {missing[0]}")
     options = [option.replace("{scratch}", str(tmp_path)) for option in TINY_RUNS[tried_subcommand]]
@@ -109,6 +95,6 @@ def test_other_parts_of_atomic_print_a_table(part):
     assert rows
 
 
-@pytest.mark.parametrize("name", ["0.15.0", "v0.15.0"])
+@pytest.mark.parametrize("name", ["0.16.0", "v0.16.0"])
 def test_release_is_found_without_a_tag(name, tmp_path):
-    assert '__version__ = "0.15.0"' in (servers.find_code(name, tmp_path) / "gossip" / "__init__.py").read_text()
+    assert '__version__ = "0.16.0"' in (servers.find_code(name, tmp_path) / "gossip" / "__init__.py").read_text()

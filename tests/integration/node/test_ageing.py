@@ -1,4 +1,4 @@
-"""An old node costs what a new one costs, and no alert fires while it ages. `bench/ageing.py` is the long form."""
+"""An old node costs what a new one costs, and no alert fires while it ages."""
 
 import re
 import subprocess
