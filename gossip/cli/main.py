@@ -61,29 +61,7 @@ COMMANDS = {
 }
 """Each command's summary, for the first 24 lines of `--help`, and the function that creates its parser."""
 
-_OTHER_NAMES = {
-    **dict.fromkeys(("set", "write"), "put"),
-    **dict.fromkeys(("read", "cat", "mget"), "get"),
-    **dict.fromkeys(("ls", "list", "scan"), "keys"),
-    **dict.fromkeys(("del", "rm", "remove", "unset"), "delete"),
-    **dict.fromkeys(("status", "info"), "stats or doctor"),
-    **dict.fromkeys(("health", "ping"), "doctor"),
-    **dict.fromkeys(("incr", "incrby"), "add"),
-    **dict.fromkeys(("expire", "touch"), "renew"),
-    **dict.fromkeys(("members", "nodes"), "peers"),
-    **dict.fromkeys(("dump", "backup"), "export"),
-    **dict.fromkeys(("load", "restore"), "import"),
-    "version": "--version",
-}
-"""For commands that people know from Redis, etcd, Consul and the shell: the command that does it here."""
-
 _ONE_SOURCE = "name one file, or one URL in quotes, such as 'redis://USER:PASSWORD@HOST:PORT/DATABASE'"
-_IMPORT_ADVICE = {
-    "--dry-run": "to import nothing, write --check",
-    **dict.fromkeys(
-        ("--prefix", "--match", "--pattern"), "--only filters a seed file, and a URL can name one database"
-    ),
-}
 
 
 def main() -> int:
@@ -116,11 +94,7 @@ def _describe_bug(error: Exception) -> str:
 
 def _run(argv: Sequence[str]) -> int:
     try:
-        if argv[:1] == ["check"]:
-            raise WrongUsage("to check a Redis server, run `import --check URL`; to check a node, run `doctor`")
-        if argv[:1] in (["start"], ["run"], ["serve"], ["server"]):
-            raise WrongUsage(f"there is no command {argv[0]!r}; to start a node, give only its flags")
-        if argv and argv[0] not in COMMANDS and (meant := _command_meant_by(argv[0])):
+        if argv and argv[0] not in COMMANDS and (meant := most_similar(argv[0].lower(), COMMANDS, cutoff=0.7)):
             raise WrongUsage(f"there is no command {argv[0]!r}; did you mean {meant}?")
         parser = _parser(argv)
         args, unknown = parser.parse_known_args(argv)
@@ -141,11 +115,6 @@ def _run(argv: Sequence[str]) -> int:
         return fail(without_passwords(str(error), argv), WRONG_USAGE)
 
 
-def _command_meant_by(typed: str) -> str | None:
-    """Returns the command that the user may have meant by an unknown one; None without an idea."""
-    return _OTHER_NAMES.get(typed.lower()) or most_similar(typed.lower(), COMMANDS, cutoff=0.7)
-
-
 def _explain_unknown(args: Namespace, unknown: Sequence[str], argv: Sequence[str]) -> str:
     """Returns the error for arguments that the command doesn't have."""
     if args.command == "import":
@@ -159,17 +128,13 @@ def _explain_unknown(args: Namespace, unknown: Sequence[str], argv: Sequence[str
 
 def _advise(args: Namespace, typed: str) -> str:
     """Returns what to write instead of an unknown argument of a command that calls a node; empty without an idea."""
-    import difflib
-
-    if typed in ("--client-port", "--port"):
-        return "to choose the node, write --url http://localhost:PORT"
-    if meant := difflib.get_close_matches(typed.lower(), re.findall("--[a-z-]+", args.usage()), n=1, cutoff=0.8):
-        return f"the closest option is {meant[0]}"
+    if meant := most_similar(typed.lower(), re.findall("--[a-z-]+", args.usage()), cutoff=0.8):
+        return f"the closest option is {meant}"
     if args.command != "import":
         return ""
     if args.check and typed.startswith(("--max-", "--eviction-")):
         return f"the check reads settings from the environment, so set {typed[2:].upper().replace('-', '_')}"
-    return _IMPORT_ADVICE.get(typed, _ONE_SOURCE)
+    return "" if typed.startswith("--") else _ONE_SOURCE
 
 
 def _advise_prefix(typed: str, argv: Sequence[str]) -> str:

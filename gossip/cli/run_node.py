@@ -50,19 +50,6 @@ measures the effect."""
 
 _PASSWORD_FLAG = re.compile(r"--(requirepass|([a-z]+[-_])?password)\b")
 
-_OTHER_NAMES = {
-    **dict.fromkeys(("http", "http-port"), "client-port"),
-    **dict.fromkeys(("bind", "listen"), "host"),
-    **dict.fromkeys(("verbose", "debug"), "log-level"),
-    **dict.fromkeys(("maxmemory", "max-memory", "memory"), "max-store-bytes"),
-    "p": "port",
-    "memcache": "memcached",
-    "maxmemory-policy": "eviction-policy",
-    "maxclients": "max-connections",
-    "join": "peers",
-}
-"""For flags that people know from Redis and other servers: the words that our flags have instead."""
-
 _MAX_SUGGESTIONS = 4
 
 _ABOUT = """\
@@ -140,7 +127,7 @@ class _Parser(argparse.ArgumentParser):
         if unknown and (command := _first_command(unknown)):
             raise SettingError(f"the command comes first: {self.prog} {command} ...; see {self.prog} {command} --help")
         if unknown:
-            meant = ["import --check"] if unknown[0] == "--check" else _flags_meant_by(unknown[0])
+            meant = _flags_meant_by(unknown[0])
             hint = f"did you mean {' or '.join(meant)}?" if meant else "see --help"
             message = f"unrecognized arguments: {quote_unknown(unknown, argv)}; {hint}"
             raise SettingError(without_passwords(message, argv))
@@ -166,7 +153,6 @@ def _first_command(arguments: Sequence[str]) -> str | None:
 def _flags_meant_by(argument: str) -> list[str]:
     """Returns the flags that the user may have meant by an unknown argument, the likeliest first."""
     name = argument.partition("=")[0].lower().replace("_", "-").lstrip("-")
-    name = _OTHER_NAMES.get(name, name)
     flags = [setting.flag for setting in SETTINGS]
     if misspelled := most_similar(f"--{name}", flags, cutoff=0.9):
         return [misspelled]

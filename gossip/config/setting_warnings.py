@@ -25,6 +25,9 @@ CHART_VALUES = (
 
 _NAMES = [setting.name for setting in SETTINGS]
 _PREFIX = "GOSSIPCAR_"
+_OWN_PREFIXES = (_PREFIX, "GOSSIP_")
+"""An unknown variable that begins like this is meant for the node, even if it resembles no setting."""
+_SEE_SETTINGS = "--help lists the settings"
 _MEANT_AS_MILLISECONDS = (100, 200, 250, 500, 1000, 2000)
 """Values of GOSSIP_INTERVAL that are usual in milliseconds, and unlikely in seconds."""
 
@@ -37,21 +40,12 @@ _MEANT_AS_ON = frozenset(("true", "on", "yes", "all", "enable", "enabled"))
 _SERVER_URL = re.compile(r"(?:[a-z][a-z+]*://[^/]*|[\w.-]+:(?:6379|11211))(?:/([0-9]+)(?:[?].*)?|/.*)?")
 """Matches a URL, or the address of a Redis or memcached port. The group is the number of a Redis database."""
 
-_OTHER_NAMES = {
-    **dict.fromkeys(("MAXMEMORY", "MAX_MEMORY", "REDIS_MAXMEMORY"), "MAX_STORE_BYTES"),
-    **dict.fromkeys(("MAXMEMORY_POLICY", "REDIS_MAXMEMORY_POLICY"), "EVICTION_POLICY"),
-    **dict.fromkeys(("GOSSIP_SECRET", "GOSSIP_KEY", "CLUSTER_SECRET", f"{_PREFIX}SECRET"), "PEER_SECRET_FILE"),
-    **dict.fromkeys(("GOSSIP_PEERS", "GOSSIP_SEEDS"), "PEERS"),
-    "GOSSIP_PORT": "PEER_PORT",
-    f"{_PREFIX}PORT": "CLIENT_PORT",
-    f"{_PREFIX}TOKEN": "CLIENT_TOKEN_FILE",
-}
-"""The setting for each variable that people know from other servers, or would expect."""
-
 _NOT_MEANT_AS_SETTING = re.compile(
     r"\w+_SERVICE_(HOST|PORT(_\w+)?)|\w+_PORT_[0-9]+_(TCP|UDP|SCTP)(_\w+)?|MY_POD_(IPS|UID)"
+    r"|GOSSIPCAR_(URL|TOKEN_FILE|SERVICE|READY_SERVICE)"
 )
-"""Matches the variables that Kubernetes sets for each Service, and those that manifests fill from the downward API."""
+"""Matches the variables that Kubernetes sets for each Service, those that manifests fill from the downward API, and
+those of our clients and Kustomize components."""
 
 _PASSWORD_VARIABLES = {
     "REDIS_PORT": re.compile(r"(REDIS|VALKEY)_((PASSWORD|PASS|AUTH|REQUIREPASS)(_FILE)?=.|\w+=.*requirepass)", re.S),
@@ -73,7 +67,7 @@ class NodeWarning(NamedTuple):
 def find_setting_warnings(settings: Settings, environ: Mapping[str, str]) -> list[NodeWarning]:
     """Returns the warnings for a node that starts with these settings in this environment."""
     mistakes = [
-        f"the environment variable {variable} is ignored; did you mean {setting}?"
+        f"the environment variable {variable} is ignored; {f'did you mean {setting}?' if setting else _SEE_SETTINGS}"
         for variable, setting in find_guessed(environ).items()
     ]
     if passwords := ", ".join(_find_ignored_passwords(settings, environ)):
@@ -97,7 +91,7 @@ def _explain_chart_value(name: str) -> str:
         advice = "update the library chart: see docs/install/helm.md#update-the-library-chart"
         return f"the Helm chart ignores the value gossipcar.{name}, because it is older than this image; {advice}"
     candidates = {fold(setting): f"env.{setting}" for setting in _NAMES} | {fold(each): each for each in CHART_VALUES}
-    candidates |= {"maxmemory": "mapSize", "maxstorebytes": "mapSize", "imagepullpolicy": "image.pullPolicy"}
+    candidates[fold("MAX_STORE_BYTES")] = "mapSize"  # the chart sets this variable itself
     meant = most_similar(fold(name), candidates, cutoff=0.8)
     advice = f"did you mean {candidates[meant]}?" if meant else "if it is for your own templates, move it elsewhere"
     return f"the Helm chart ignores the value gossipcar.{name}; {advice}"
@@ -139,21 +133,20 @@ def find_unlikely_prefixes(settings: Settings) -> Iterator[str]:
         yield f"CACHE_PREFIXES treats {shown} as a key prefix, so a cache with other keys is never evicted: {advice}"
 
 
-def find_guessed(environ: Mapping[str, str]) -> dict[str, str]:
-    """Returns {variable name: setting name} for each environment variable that is no setting, but looks like one."""
+def find_guessed(environ: Mapping[str, str]) -> dict[str, str | None]:
+    """Returns each environment variable that is no setting but looks like one, with the setting that it resembles."""
     others = sorted(
         name
         for name, value in environ.items()
         if value and name not in _NAMES and not (SERVICE_LINK.match(value) or _NOT_MEANT_AS_SETTING.fullmatch(name))
     )
-    return {name: setting for name in others if (setting := _setting_meant_by(name.upper().replace("-", "_")))}
+    meant = {name: _setting_meant_by(name.upper().replace("-", "_")) for name in others}
+    return {name: setting for name, setting in meant.items() if setting or name.upper().startswith(_OWN_PREFIXES)}
 
 
 def _setting_meant_by(variable: str) -> str | None:
     """The rules are narrow, because the environment also holds the variables of other programs."""
     name = variable.removeprefix(_PREFIX)
-    if known := _OTHER_NAMES.get(variable) or _OTHER_NAMES.get(name):
-        return known
     if misspelled := most_similar(name, _NAMES, cutoff=0.88):
         return misspelled
     if name.startswith("MY_POD_"):  # manifests have many such variables

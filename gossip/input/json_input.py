@@ -17,7 +17,7 @@ from gossip.input.json_errors import ONE_OBJECT, TOO_DEEP, explain_json_error
 from gossip.input.validation import check_content_type, check_value_size, refuse_marker, to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.net.blocking import about_to_block
-from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
+from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.parsing.spelling import fold, most_similar
 
@@ -105,9 +105,7 @@ def _explain_ignored(names: Collection[str]) -> list[str]:
     by_fold = {fold(name): name for name in sorted(_ENTRY_FIELDS.names)}
     problems = []
     for name in sorted(names)[:MAX_WARNINGS]:
-        folded = fold(name[:40])
-        is_ttl = folded not in by_fold and folded in TTL_WORDS.split()
-        similar = "ttl" if is_ttl else most_similar(folded, by_fold, cutoff=0.66)
+        similar = most_similar(fold(name[:40]), by_fold, cutoff=0.66)
         advice = f"did you mean {by_fold[similar]}?" if similar else f"the fields are {', '.join(by_fold.values())}"
         problems.append(f"the field {shown(name)} is ignored; {advice}")
     return problems if len(names) <= MAX_WARNINGS else [*problems, MORE_IGNORED]

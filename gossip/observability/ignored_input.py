@@ -24,9 +24,6 @@ MAX_WARNINGS = 10
 MORE_IGNORED = "more input is ignored"
 """The last warning of a response that has too many."""
 
-TTL_WORDS = "ex px exp expire expires expiry expiration expiresin expireat maxage lifetime seconds timeout renew"
-"""The folded names that other servers, and our other routes, have for `ttl`."""
-
 _MAX_REMEMBERED = 20
 _NAME_CHARACTERS = 40
 

@@ -201,6 +201,7 @@ AMOUNT = Integer(
 ADD = (ONE_KEY, AMOUNT, TTL, *ACKS)
 RENEW = (ONE_KEY, replace(TTL, required=True), *ACKS)
 
+# The Python client of 0.16 sends `add` and `renew`, also to keep its locks.
 OLD_ADD = Integer("add", _AMOUNT, "use `/add`", f"{_VALID_N}, for example add=5", deprecated=True, form=AMOUNT.form)
 OLD_RENEW = Seconds("renew", SECONDS_TO_LIVE, "use `/renew`", f"{_VALID_TTL}, for example renew=30", deprecated=True)
 WRITE_MANY = (Parameter("k", {**array(KEY), "maxItems": 1}, "keys", deprecated=True), OLD_ADD, OLD_RENEW, TTL, *ACKS)

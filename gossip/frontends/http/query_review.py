@@ -18,28 +18,10 @@ from urllib.parse import quote
 from gossip.frontends.http.formats.url import decode
 from gossip.frontends.http.parameters import FORMAT, SWITCH, Parameter
 from gossip.net.http.parser import RequestHead
-from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, TTL_WORDS, shown
+from gossip.observability.ignored_input import MAX_WARNINGS, MORE_IGNORED, shown
 from gossip.parsing.spelling import fold, most_similar
 
-_OTHER_NAMES = {
-    "k": "k key keys name",
-    "ttl": TTL_WORDS,
-    "n": "add by amount delta incr incrby increment step value count",
-    "prefix": "pattern match startswith filter",
-    "after": "next cursor start startafter offset page",
-    "since": "after from cursor lasteventid",
-    "limit": "count max size pagesize",
-    "max": "limit quota",
-    "per": "window period seconds ttl",
-    "wait": "sync ack acks quorum consistency",
-    "channel": "topic channels",
-    "skip_existing": "nx skip overwrite",
-}
-"""For some parameters, the folded names that other servers and our other routes have for them."""
-
-_CONDITIONS = ("nx", "xx", "cas", "ifabsent", "ifnotexists", "ifmatch", "ifnonematch", "prevexist", "prevvalue")
 _TTL_HEADERS = frozenset((b"ttl", b"x-ttl", b"x-ttl-seconds", b"x-expire", b"x-expires", b"x-expires-in", b"x-expiry"))
-_VALUES = ("v", "val", "value", "data", "body", "message")
 
 _find_names = re.compile(rb"(?:^|&)(format=[^&]*|[^&=]*=?)").findall
 """Returns each name with its `=`, and `format` with its value, too."""
@@ -89,20 +71,16 @@ class _Typed(NamedTuple):
 class QueryReviewer:
     """Reviews the queries of one route."""
 
-    def __init__(self, parameters: Sequence[Parameter], is_read: bool, has_conditions: bool, has_body: bool) -> None:
-        """On a route that `is_read`, a name that resembles no parameter is taken for a cache buster. The route's
-        conditional headers and its body are only for advice."""
+    def __init__(self, parameters: Sequence[Parameter], is_read: bool) -> None:
+        """On a route that `is_read`, a name that resembles no parameter is taken for a cache buster."""
         self._parameters = {parameter.name: parameter for parameter in (*parameters, FORMAT)}
         self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
-        self._meant = {word: name for name in self._parameters for word in _OTHER_NAMES.get(name, "").split()}
         self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters)}
         """The parameters that need no review if each occurs once, in the form of `_find_names`."""
         self._needs = [(f"{each.name}=".encode(), f"{each.needs}=".encode()) for each in parameters if each.needs]
         repeatable = [each.name for each in parameters if each.name == "k" or each.schema["type"] == "array"]
         self._repeatable = tuple(f"{name}=".encode() for name in repeatable)
         self._is_read = is_read
-        self._has_conditions = has_conditions
-        self._has_body = has_body
         known = "|".join("".join(f"{letter}[-_]*" for letter in fold(name)) for name in self._parameters)
         self._ignored = re.compile(rf"(?i)(?<![^&])(?:(?!(?:{known})=)([-.\w]+=)[^&]*|{_NUMBER}(?![^&]))".encode())
         """Matches a parameter whose name is no known one in any spelling, or a bare number. The group is `name=`."""
@@ -180,9 +158,7 @@ class QueryReviewer:
         for name, parameter in self._parameters.items():
             values = {each.value for each in counted if each.name == name}
             if values and parameter.needs and not any(each.name == parameter.needs for each in counted):
-                may_mean_ttl = self._meant.get(name) == "ttl"
-                advice = f"; add {parameter.needs}, or use ttl if the value should expire" if may_mean_ttl else ""
-                yield _problem(f"the parameter {shown(name)} is ignored without {parameter.needs}{advice}")
+                yield _problem(f"the parameter {shown(name)} is ignored without {parameter.needs}")
             elif len(values) > 1 and name != "k" and parameter.schema["type"] != "array":
                 yield _problem(f"the parameter {shown(name)} is repeated; give it once")
 
@@ -206,16 +182,7 @@ class QueryReviewer:
 
     def _advise(self, name: str) -> str:
         """Returns what to write instead of an unknown parameter, given its folded name; empty without an idea."""
-        if name in self._meant:
-            return f"did you mean {self._meant[name]}?"
-        if name in _CONDITIONS and self._has_conditions:
-            return "for a condition, send the header If-None-Match: * or If-Match"
-        if name in _VALUES and self._has_body:
-            return "send the data as the request's body"
-        if name in ("recurse", "recursive", "prefix"):
-            return "for the keys with a prefix, use /keys?prefix=<text>"
-        if name in ("dry", "dryrun"):
-            return "there is no dry run"
         # `amp;` is left of an `&amp;` that was copied from HTML.
-        similar = most_similar(name.removeprefix("amp;"), self._by_fold, cutoff=0.66)
-        return f"did you mean {self._by_fold[similar].name}?" if similar else ""
+        names = {fold(each): each for each in self._parameters}
+        similar = most_similar(name.removeprefix("amp;"), names, cutoff=0.66)
+        return f"did you mean {names[similar]}?" if similar else ""

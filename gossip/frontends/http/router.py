@@ -75,7 +75,7 @@ class Router:
         self._routes: dict[bytes, dict[str, _Target]] = {}
         for route, endpoint in routes:
             methods = self._routes.setdefault(route.path.encode(), {})
-            reviewer = QueryReviewer(route.parameters, route.method == "GET", route.has_etags, route.body is not None)
+            reviewer = QueryReviewer(route.parameters, is_read=route.method == "GET")
             methods[route.method] = _Target(route, endpoint, None if route.ignores_query else reviewer)
             if route.method == "GET":
                 methods["HEAD"] = methods["GET"]

@@ -324,7 +324,7 @@ def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
         (["keys", "--pre", "a"], "unrecognized arguments: --pre a; see gossipcar.py keys --help"),
         (
             ["get", "a", "--client-port=8081"],
-            "unrecognized arguments: --client-port=8081; to choose the node, write --url http://localhost:PORT; "
+            "unrecognized arguments: --client-port=8081; "
             "see gossipcar.py get --help",
         ),
         (["get", "a", "--url", "https://a"],
@@ -339,12 +339,8 @@ def test_wrong_usage_is_one_line_and_status_2(arguments: list[str | bytes], erro
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("set", "there is no command 'set'; did you mean put?"),
-        ("LS", "there is no command 'LS'; did you mean keys?"),
-        ("del", "there is no command 'del'; did you mean delete?"),
-        ("status", "there is no command 'status'; did you mean stats or doctor?"),
+        ("KEY", "there is no command 'KEY'; did you mean keys?"),
         ("docter", "there is no command 'docter'; did you mean doctor?"),
-        ("start", "there is no command 'start'; to start a node, give only its flags"),
         ("xyz", "argument COMMAND: invalid choice: 'xyz'"),
     ],
 )

@@ -27,12 +27,17 @@ def warnings(**environ):
         ("SERVICE_DNS", "SERVICE_DNS_NAME"),
         ("GOSSIPCAR_MAX_STORE_BYTES", "MAX_STORE_BYTES"),
         ("GOSSIPCAR_PEER_SECRET", "PEER_SECRET_FILE"),
-        ("MAXMEMORY", "MAX_STORE_BYTES"),
     ],
 )
 def test_guessed_name_is_reported_without_its_value(variable, setting):
     environ = {variable: "hunter2", "PEER_HOST": "localhost", "MAX_STORE_BYTES": "8Mi"}
     assert warnings(**environ) == [f"the environment variable {variable} is ignored; did you mean {setting}?"]
+
+
+@pytest.mark.parametrize("variable", ["GOSSIP_SECRET", "GOSSIP_SEEDS", "GOSSIPCAR_PORT", "gossipcar_token"])
+def test_variable_with_our_prefix_is_reported_although_it_resembles_no_setting(variable):
+    (warning,) = warnings(**{variable: "hunter2"}, PEER_HOST="localhost")
+    assert (f"{variable} is ignored; --help" in warning, "hunter2" in warning) == (True, False)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +68,8 @@ def test_interval_that_looks_like_milliseconds_is_reported():
 
 
 def test_variables_of_kubernetes_and_of_other_programs_are_not_reported():
-    names = "MY_POD_NAMESPACE MY_POD_IPS MY_SERVICE_NAME SERVICE NAMESPACE POD_NAME HOST HOSTNAME PORT REDIS_URL"
+    names = "GOSSIPCAR_SERVICE GOSSIPCAR_READY_SERVICE "
+    names += "MY_POD_NAMESPACE MY_POD_IPS MY_SERVICE_NAME SERVICE NAMESPACE POD_NAME HOST HOSTNAME PORT REDIS_URL"
     environ = dict.fromkeys(
         [*names.split(), "GOSSIPCAR_URL", "GOSSIPCAR_TOKEN_FILE", "PYTHON_VERSION", "MY_POD_HOST_IP"], "1"
     )
