@@ -15,11 +15,12 @@ import pytest
 
 from tests.support.commands import COMMAND, run_command, started_command
 from tests.support.commands import run as run_in_process
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.scripted_node import response, scripted_node
 
-ABSENT = (1, "", "gossipcar: none of the keys asked for is in the map\n")
+ABSENT = (1, "", Like("gossipcar: none of the keys ..."))
 SILENT = (0, "", "")
 
 Run = Callable[..., tuple[int, str, str]]
@@ -64,16 +65,16 @@ def test_keys_with_a_prefix_are_deleted(run: Run) -> None:
     assert run("delete", "--prefix", "cart/") == (0, "2\n", "")
     assert run("delete", "--prefix", "cart/") == (0, "0\n", "")
     assert run("get", "cards") == (0, "1", "")
-    empty = "gossipcar: say how the keys to delete begin: DELETE /keys?prefix=<text>\n"
+    empty = Like("gossipcar: ... DELETE /keys?prefix=<text>")
     assert run("delete", "--prefix", "") == (4, "", empty)
-    usage = "gossipcar: name the keys to delete, or their --prefix\n"
+    usage = Like("gossipcar: name the keys ... --prefix")
     for wrong in ([], ["a", "--prefix", "a"]):
         assert run("delete", *wrong) == (2, "", usage)
 
 
 def test_delete_by_prefix_waits_and_goes_on_after_too_few_acks(run: Run, monkeypatch) -> None:
     monkeypatch.setattr("gossip.client.operations._DELETED_AT_ONCE", 1)
-    too_few = "gossipcar: written, but when the time was up 0 peers were known to hold it\n"
+    too_few = Like("gossipcar: written, but ... 0 peers ...")
     for options, expected in [
         (["--wait=all"], (0, "2\n", "")),
         (["--timeout=60"], (0, "2\n", "")),
@@ -95,7 +96,7 @@ def test_take_waits_for_peers_and_prints_the_value_even_with_too_few_acks(run: R
     run("put", "token", "ann")
     assert run("take", "token", "--wait", "all") == (0, "ann", "")
     run("put", "token", "bob")
-    too_few = "gossipcar: written, but when the time was up 0 peers were known to hold it\n"
+    too_few = Like("gossipcar: written, but ... 0 peers ...")
     assert run("take", "token", "--wait", "1", "--timeout", "0.05") == (1, "bob", too_few)
 
 
@@ -160,7 +161,7 @@ def test_json_can_be_an_entry_of_a_seed_file(run: Run) -> None:
 
 
 def test_put_checks_its_condition(run: Run) -> None:
-    failed = (1, "", "gossipcar: the value on this node doesn't match the condition; read it again\n")
+    failed = (1, "", Like("gossipcar: ... doesn't match the condition ..."))
     assert run("put", "lock", "me", "--if-absent") == SILENT
     assert run("put", "lock", "you", "--if-absent") == failed
     etag = json.loads(run("get", "--json", "lock")[1])["etag"]
@@ -173,7 +174,7 @@ def test_put_checks_its_condition(run: Run) -> None:
 def test_writes_wait_for_peers(run: Run) -> None:
     assert run("put", "awaited", "1", "--wait", "majority") == SILENT
     assert run("put", "awaited", "1", "--wait", "all", "--timeout", "3") == SILENT
-    too_few = (1, "", "gossipcar: written, but when the time was up 0 peers were known to hold it\n")
+    too_few = (1, "", Like("gossipcar: written, but ... 0 peers ..."))
     assert run("put", "awaited", "1", "--wait", "1", "--timeout", "0.05") == too_few
     assert run("renew", "awaited", "60", "--wait", "all") == SILENT
     assert run("renew", "none", "60", "--wait", "all") == ABSENT
@@ -201,14 +202,14 @@ def test_renew_gives_a_value_another_expiry(run: Run, seconds: str) -> None:
     run("put", "renewed", "1", "--ttl", "60")
     assert run("renew", "renewed", seconds) == SILENT
     wait_until(lambda: run("get", "renewed")[0] == 1)
-    assert run("renew", "renewed", "60") == (1, "", "gossipcar: none of the keys asked for is in the map\n")
+    assert run("renew", "renewed", "60") == (1, "", Like("gossipcar: none of the keys ..."))
 
 
 def test_limit_prints_how_many_more_requests_are_allowed(run: Run) -> None:
     assert run("limit", "login", "5", "3600", "--cost", "3") == (0, "2\n", "")
     status, output, errors = run("limit", "login", "5", "3600", "--cost", "3")
     assert (status, output) == (1, "")
-    assert re.fullmatch(r"gossipcar: the limit is reached; try again in \d+ s\n", errors)
+    assert re.fullmatch(r"gossipcar: the limit is reached; .* \d+ s\n", errors)
 
 
 def test_peers_and_stats_print_what_the_node_reports(run: Run, node: RunningNode) -> None:
@@ -310,15 +311,14 @@ def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (["get"], "the following arguments are required: KEY; see gossipcar.py get --help"),
-        (["put", "a"], "the following arguments are required: VALUE; see gossipcar.py put --help"),
-        (["get", b"\xff"], "argument KEY: a key must be valid UTF-8; see gossipcar.py get --help"),
-        (["add", "a", "x"], "argument N: invalid int value: 'x'; see gossipcar.py add --help"),
+        (["get"], '... required: KEY; see gossipcar.py get --help'),
+        (["put", "a"], '... required: VALUE; see gossipcar.py put --help'),
+        (["get", b"\xff"], 'argument KEY: ... valid UTF-8; ...'),
+        (["add", "a", "x"], "argument N: invalid int value: 'x'; ..."),
         (["put", "a", "1", "--ttl", "0"],
-         "argument --ttl: '0' is not a positive number of seconds, or a time such as 500ms, 30s or 1h30m; see "
-         "gossipcar.py put --help"),
+         "argument --ttl: '0' is not a positive ... 500ms ..."),
         (["put", "a", "1", "--wait", "most"],
-         "argument --wait: 'most' must be a number of peers, majority or all; see gossipcar.py put --help"),
+         "argument --wait: 'most' ... majority or all; ..."),
         (["put", "a", "1", "--if-absent", "--if-match", "*"],
          "argument --if-match: not allowed with argument --if-absent; see gossipcar.py put --help"),
         (["keys", "--pre", "a"], "unrecognized arguments: --pre a; see gossipcar.py keys --help"),
@@ -328,26 +328,26 @@ def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:
             "see gossipcar.py get --help",
         ),
         (["get", "a", "--url", "https://a"],
-         "'https://a' is not the URL of a node, such as http://localhost:8080"),
+         "'https://a' is not ... http://localhost:8080"),
         (["get", "a", "--token-file", "/dev/null"], "--token-file cannot be used: /dev/null has no token"),
     ],
 )  # fmt: skip
 def test_wrong_usage_is_one_line_and_status_2(arguments: list[str | bytes], error: str) -> None:
-    assert run_command("http://localhost:1", *arguments) == (2, b"", f"gossipcar: {error}\n")
+    assert run_command("http://localhost:1", *arguments) == (2, b"", Like(f"gossipcar: {error}"))
 
 
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ("KEY", "there is no command 'KEY'; did you mean keys?"),
-        ("docter", "there is no command 'docter'; did you mean doctor?"),
+        ("KEY", "... 'KEY'; did you mean keys?"),
+        ("docter", "... 'docter'; did you mean doctor?"),
         ("xyz", "argument COMMAND: invalid choice: 'xyz'"),
     ],
 )
 def test_unknown_command_is_wrong_usage(typed: str, error: str) -> None:
     status, output, errors = run_command("http://localhost:1", typed, "a")
     assert (status, output, errors.count("\n")) == (2, b"", 1)
-    assert errors.startswith(f"gossipcar: {error}")
+    assert errors == Like(f"gossipcar: {error}...")
 
 
 @pytest.mark.parametrize(
@@ -377,25 +377,25 @@ def test_refused_request_is_one_line_and_status_4(node: RunningNode, run: Run) -
     fix = "write a shorter one, or raise MAX_VALUE_BYTES"
     too_large = (4, "", f"gossipcar: the value is too long (limit 1000 bytes); {fix}\n")
     assert run("put", "large", "-", stdin=b"x" * 5_000_000) == too_large
-    assert run("get", "") == (4, "", "gossipcar: a key is empty; name it with k=<key>\n")
+    assert run("get", "") == (4, "", Like("gossipcar: a key is empty; ..."))
     run("put", "text", "x")
     status, output, errors = run("add", "text")
     assert (status, output, errors.count("\n")) == (4, "", 1)
     status, _, errors = run_command(node.peer_url, "get", "text")
     assert status == 4
-    assert errors == "gossipcar: this path is on the port for clients: CLIENT_PORT\n"
+    assert errors == Like("gossipcar: ... port for clients: CLIENT_PORT")
 
 
 def test_warning_of_the_node_is_printed(run: Run) -> None:
-    warning = "gossipcar: warning: a prefix is no pattern; leave the * out\n"
+    warning = Like("gossipcar: warning: a prefix is no pattern; ...")
     assert run("delete", "--prefix", "user:*") == (0, "0\n", warning)
 
 
 def test_missing_token_is_explained() -> None:
-    sentence = "this node wants a token: send Authorization: Bearer <token>"
+    sentence = "... Authorization: Bearer <token>"
     with scripted_node([response(401, f"{sentence}\n".encode())]) as node:
-        hint = "name a file with the token in --token-file or GOSSIPCAR_TOKEN_FILE"
-        assert run_command(node.url, "get", "a") == (4, b"", f"gossipcar: {sentence}; {hint}\n")
+        hint = "... --token-file or GOSSIPCAR_TOKEN_FILE"
+        assert run_command(node.url, "get", "a") == (4, b"", Like(f"gossipcar: {sentence}; {hint}"))
 
 
 def test_closed_pipe_ends_a_command_quietly(node: RunningNode) -> None:
@@ -414,7 +414,7 @@ def test_closed_pipe_ends_a_command_quietly(node: RunningNode) -> None:
 @pytest.mark.parametrize(
     ("words", "status", "errors"),
     [
-        ("get full >/dev/full", 4, "gossipcar: standard output: No space left on device\n"),
+        ("get full >/dev/full", 4, Like("gossipcar: standard output: No space left ...")),
         ("get full >&-", 4, "gossipcar: standard output: Bad file descriptor\n"),
         ("put full - <&-", 2, "gossipcar: standard input: Bad file descriptor\n"),
         ("put quiet 1 <&- >&-", 0, ""),

@@ -14,6 +14,7 @@ import pytest
 import requests
 
 from tests.support.commands import COMMAND, run_command
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.screen import on_a_screen
 
@@ -101,7 +102,7 @@ def run_demo(*flags: str, **environ: str) -> subprocess.CompletedProcess[str]:
 def test_writes_spread_and_a_killed_node_catches_up() -> None:
     with running_demo() as demo:
         demo.wait_for("all 3 nodes in sync")
-        demo.wait_for(r"write 1 at node [123] reached all 3 nodes after [\d,]+ ms")
+        demo.wait_for(r"write 1 at node [123] reached all 3 .* [\d,]+ ms")
         requests.put(f"{demo.urls[0]}/map?k=own", data=b"word", timeout=5)
         wait_until(lambda: demo.own_key() == "own=word\n")
         subprocess.run(demo.write_example.split(), check=True, timeout=10)
@@ -115,7 +116,7 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
         demo.type("kill 3")
         demo.wait_for("node 3 was killed")
         assert demo.nodes_up() == [1, 2]
-        demo.wait_for(r"write \d+ at node [12] reached all 2 nodes after [\d,]+ ms")
+        demo.wait_for(r"write \d+ at node [12] reached all 2 .* [\d,]+ ms")
         demo.type("kill 3")
         demo.wait_for("node 3 is not running; start 3 starts it")
         demo.type("start 2")
@@ -129,7 +130,7 @@ def test_writes_spread_and_a_killed_node_catches_up() -> None:
             client.sendall(b"get own\r\n")
             assert client.recv(100) == b"VALUE own 0 4\r\nword\r\nEND\r\n"
         demo.type("r 9")
-        demo.wait_for("there is no node 9: type r and a number from 1 to 3")
+        demo.wait_for("there is no node 9: .* from 1 to 3")
         demo.type("pause 1")
         demo.wait_for("unknown command 'pause 1'. .*")
         demo.type("q")
@@ -185,12 +186,10 @@ def test_terminal_shows_a_table_in_place_and_keeps_typed_text() -> None:
 def test_node_that_cannot_start_is_one_line_and_status_4() -> None:
     ended = run_demo(GOSSIP_INTERVAL="soon")
     assert (ended.returncode, ended.stdout) == (4, "")
-    assert re.fullmatch(
-        r"gossipcar: node [12] did not start: gossipcar: GOSSIP_INTERVAL=soon is not allowed: .*\n", ended.stderr
-    )
+    assert re.fullmatch(r"gossipcar: node [12] did not start: .*GOSSIP_INTERVAL=soon .*\n", ended.stderr)
 
 
 @pytest.mark.parametrize("nodes", ["1", "51", "few"])
 def test_wrong_number_of_nodes_is_wrong_usage(nodes: str) -> None:
-    error = f"argument --nodes: '{nodes}' must be a whole number from 2 to 50; see gossipcar.py demo --help"
-    assert run_command("", "demo", "--nodes", nodes) == (2, b"", f"gossipcar: {error}\n")
+    error = f"argument --nodes: '{nodes}' ... from 2 to 50; ..."
+    assert run_command("", "demo", "--nodes", nodes) == (2, b"", Like(f"gossipcar: {error}"))

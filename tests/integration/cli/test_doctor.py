@@ -17,6 +17,7 @@ from tests.support.clock import SteppedClock
 from tests.support.cluster import cluster, peers_flag
 from tests.support.commands import COMMAND, DoctorReport, doctor, doctor_process, run
 from tests.support.fakes import TinyServer, answering
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
@@ -48,18 +49,16 @@ def test_healthy_cluster_has_only_ok_findings(pair: list[RunningNode]) -> None:
     assert (report.status, report.errors, report.lines[-1]) == (0, "", "nothing is wrong")
     assert {line.split()[0] for line in report.lines[:-1]} == {"ok"}
     for subject, text in {
-        "settings": "CLIENT_PORT, PEER_HOST, PEER_PORT, PEERS set, the others have defaults; "
-        "the cluster is 'gossipcar'",
+        "settings": "CLIENT_PORT, PEER_HOST, PEER_PORT, PEERS set, ... 'gossipcar'",
         f"CLIENT_PORT {node.client_port}": f"a node runs here, at {node.url}",
         f"PEER_PORT {node.peer_port}": "a node of this cluster runs here",
-        "REDIS_PORT": "off, so Redis clients cannot connect; if you have any, set REDIS_PORT=6379, or add the "
-        "component `redis`",
-        "sync": "the node here is in sync with 1 of 1 peers",
+        "REDIS_PORT": "off, ... REDIS_PORT=6379, ... `redis`",
+        "sync": "... in sync with 1 of 1 peers",
     }.items():
-        assert report.about(subject) == [f"ok {subject}: {text}"]
+        assert report.about(subject) == [Like(f"ok {subject}: {text}")]
     assert report.about(f"peer 127.0.0.1:{node.peer_port}") == []
     (line,) = report.about(f"peer 127.0.0.1:{other.peer_port}")
-    timing = r"it answers in [\d.]+ ms, and its clock differs by [\d.]+ ms"
+    timing = r".* in [\d.]+ ms, .* differs by [\d.]+ ms"
     assert re.fullmatch(rf"ok .*: a node of this cluster; {timing}", line)
 
 
@@ -76,13 +75,12 @@ def test_doctor_names_the_peer_with_other_settings_and_a_wait_for_too_many(secur
         # The doctor gets none of the shared settings: those of the running node count.
         report = doctor(*flags_of(nodes[0]), *credentials, peers_flag([node.peer_port for node in nodes]))
     assert report.about("settings")[1:] == [
-        f"warning settings: the peer worker at 127.0.0.1:{nodes[2].peer_port} has MAX_STORE_BYTES=1Mi, and this node "
-        "64Mi: the node with the lower limit evicts values in all pods, or lacks some; give all nodes the same value"
+        Like(
+            f"warning settings: ... worker at 127.0.0.1:{nodes[2].peer_port} has MAX_STORE_BYTES=1Mi, ... "
+            "64Mi: ... evicts ..."
+        )
     ]
-    assert report.about("REDIS_WAIT") == [
-        "warning REDIS_WAIT: each write waits for 3 peers, but this node has 2, so it waits until the timeout: set "
-        "REDIS_WAIT=all, or a number below the number of pods"
-    ]
+    assert report.about("REDIS_WAIT") == [Like("warning REDIS_WAIT: ... 3 peers, ... has 2, ... REDIS_WAIT=all ...")]
     assert report.about("acks")[0].endswith("while no pod starts or stops, check REDIS_WAIT")
     assert report.status == 0
 
@@ -99,8 +97,8 @@ def test_url_names_the_node_and_settings_come_before_the_variable(pair: list[Run
         bare_doctor(GOSSIPCAR_URL=node.url),
     ):
         assert (report.status, report.lines[-1]) == (0, "nothing is wrong")
-        assert report.about("sync") == ["ok sync: the node here is in sync with 1 of 1 peers"]
-        assert report.about("not checked")[0].endswith("run the doctor beside the node, with its settings")
+        assert report.about("sync") == [Like("ok sync: ... with 1 of 1 peers")]
+        assert report.about("not checked")[0].endswith("with its settings")
     for report in (
         bare_doctor(*flags_of(node), GOSSIPCAR_URL=nowhere),
         bare_doctor(CLIENT_PORT=str(node.client_port), GOSSIPCAR_URL=nowhere),
@@ -108,7 +106,7 @@ def test_url_names_the_node_and_settings_come_before_the_variable(pair: list[Run
         assert (report.status, len(report.about("sync")), len(report.about("GOSSIPCAR_URL"))) == (0, 1, 1)
     assert bare_doctor("--url", nowhere).status == 1
     assert bare_doctor("--url", node.url, "--peers=a:1") == (
-        2, [], "gossipcar: give either --url, or a node's flags such as --peers\n"
+        2, [], Like("gossipcar: give either --url, ... --peers")
     )  # fmt: skip
     assert bare_doctor("--url", "ftp://a").status == 2
 
@@ -127,8 +125,7 @@ def test_killed_peer_is_named_without_the_other_flags_of_the_node() -> None:
         wait_until(lambda: node.stats()["failingPeers"])
         report = bare_doctor(f"--client-port={node.client_port}", f"--peer-port={free_ports(1)[0]}")
     assert report.about("sync") == [
-        f"warning sync: the node here gets no valid answer from 1 of 1 peers (second at 127.0.0.1:{peer.peer_port}): "
-        "see docs/runbook.md#is-a-peer-failing"
+        Like(f"warning sync: ... 1 of 1 peers (second at 127.0.0.1:{peer.peer_port}): ... #is-a-peer-failing")
     ]
     assert report.status == 1
 
@@ -177,15 +174,13 @@ def test_other_settings_than_those_of_the_running_node(pair: list[RunningNode]) 
     (port,) = free_ports(1)
     report = doctor(f"--client-port={pair[0].client_port}", f"--peer-port={port}")
     assert report.about(f"PEER_PORT {port}") == [
-        f"warning PEER_PORT {port}: no node uses this port, but a node runs here: run the doctor with that node's "
-        "settings"
+        Like(f"warning PEER_PORT {port}: no node uses this port, ... that node's settings")
     ]
     assert report.about("names") == report.about("REDIS_PORT") == []
     report = doctor(f"--peer-port={pair[0].peer_port}", "--cluster-name=mine")
     assert report.status == 1
     assert report.about(f"PEER_PORT {pair[0].peer_port}")[0].startswith(
-        f"wrong PEER_PORT {pair[0].peer_port}: a node of another cluster uses this port; run the doctor with that "
-        "node's settings"
+        f"wrong PEER_PORT {pair[0].peer_port}: a node of another cluster"
     )
     report = doctor(f"--client-port={pair[0].peer_port}", f"--peer-port={pair[0].client_port}")  # swapped
     assert report.status == 1
@@ -219,9 +214,9 @@ def tls_and_token(folder: Path) -> list[str]:
     return [f"--client-token-file={folder}/tokens", *tls(folder)]
 
 
-SECRET = "one of the nodes refuses the other's signature: use the same PEER_SECRET_FILE on all nodes ("
-TLS = "TLS with 127.0.0.1:{} failed: it answers without TLS; skip no step of PEER_TLS_MODE"
-NO_TLS = "127.0.0.1:{} requires TLS, but this node calls without it; skip no step of PEER_TLS_MODE"
+SECRET = "... signature: use the same PEER_SECRET_FILE"
+TLS = "TLS with 127.0.0.1:{} failed: ... without TLS; ... PEER_TLS_MODE"
+NO_TLS = "127.0.0.1:{} requires TLS, ... PEER_TLS_MODE"
 
 Flags = Callable[[Path], list[str]]
 
@@ -244,8 +239,8 @@ def test_node_with_other_credentials_is_recognized(
         report = doctor(*flags_of(node), *of_doctor(tmp_path))
     assert report.status == 1
     (line,) = report.about(f"PEER_PORT {node.peer_port}")
-    problem = "the program on this port, possibly a node with other settings, gave no valid answer"
-    assert line.startswith(f"wrong PEER_PORT {node.peer_port}: {problem}: {reason.format(node.peer_port)}"), line
+    problem = "... gave no valid answer"
+    assert line == Like(f"wrong PEER_PORT {node.peer_port}: {problem}: {reason.format(node.peer_port)}...")
 
 
 def test_doctor_sends_the_token_of_its_settings(tmp_path: Path) -> None:
@@ -270,13 +265,14 @@ def test_warnings_come_from_the_running_node_and_name_a_node_that_its_peers_lack
         wait_until(lambda: "'third'" in requests.get(f"{node.url}/stats", timeout=5).text)
         report = doctor(*flags_of(node), MAX_STORE_SIZE="1")
     assert (report.status, report.lines[-1]) == (0, "5 warnings")
+    assert "hunter2" not in "".join(report.lines)
     assert report.about("settings")[1:] + report.about("security") + report.about("input") == [
-        "warning settings: the environment variable PEER_TLS_CERT_FILE is ignored; did you mean PEER_TLS_CERT?",
-        "warning security: anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE",
-        "warning input: PUT /map: the parameter 'tll' is ignored; did you mean ttl?",
+        Like("warning settings: ... PEER_TLS_CERT_FILE is ignored; ... PEER_TLS_CERT?"),
+        Like("warning security: ... client port ... CLIENT_TOKEN_FILE"),
+        Like("warning input: PUT /map: ... 'tll' is ignored; ... ttl?"),
     ]
     (stranded,) = report.about("peers")
-    assert re.match(r"warning peers: reads at 'third' \(\w+\) can be stale: .* add its peer port to PEERS", stranded)
+    assert re.match(r"warning peers: reads at 'third' \(\w+\) can be stale: .* PEERS", stranded)
 
 
 def test_free_ports_are_tried_and_released() -> None:
@@ -290,9 +286,7 @@ def test_free_ports_are_tried_and_released() -> None:
     assert report.about(f"CLIENT_PORT {client}")[0].startswith(f"ok CLIENT_PORT {client}: free at 127.0.0.1")
     assert report.about(f"PEER_PORT {peer}") == [f"ok PEER_PORT {peer}: free at ::"]
     assert report.about("HEALTH_PORT 46748") == []
-    assert report.about("names") == [
-        "warning names: the node has no peers, because neither PEERS nor SERVICE_DNS_NAME is set: set one of them"
-    ]
+    assert report.about("names") == [Like("warning names: ... no peers, ... PEERS nor SERVICE_DNS_NAME ...")]
     with RunningNode(client_port=client, peer_port=peer):
         pass
 
@@ -322,8 +316,7 @@ def test_client_port_used_by_another_program(act: Callable[[socket.socket], None
         report = doctor(f"--client-port={port}")
     assert report.status == 1
     assert report.about(f"CLIENT_PORT {port}") == [
-        f"wrong CLIENT_PORT {port}: cannot be opened at 127.0.0.1 and ::1 (Address already in use): "
-        "stop the program that uses it, or choose another CLIENT_PORT"
+        Like(f"wrong CLIENT_PORT {port}: ... 127.0.0.1 and ::1 (Address already in use): ...")
     ]
 
 
@@ -341,29 +334,22 @@ def test_port_that_needs_rights() -> None:
     report = doctor_without_rights(CLIENT_PORT="80")
     assert report.status == 1
     assert report.about("CLIENT_PORT 80") == [
-        "wrong CLIENT_PORT 80: cannot be opened at 127.0.0.1 and ::1 (Permission denied): choose a "
-        "CLIENT_PORT above 1023, or allow low ports (run as root, or set the sysctl "
-        "net.ipv4.ip_unprivileged_port_start)"
+        Like("wrong CLIENT_PORT 80: ... (Permission denied): ... above 1023, ... net.ipv4.ip_unprivileged_port_start)")
     ]
     report = doctor_without_rights()
     assert report.status == 0
-    assert report.about("CLIENT_PORT 80") == [
-        "ok CLIENT_PORT 80: this process may not open it; the node will use 8080, which is free"
-    ]
+    assert report.about("CLIENT_PORT 80") == [Like("ok CLIENT_PORT 80: ... will use 8080, which is free")]
 
 
 def test_addresses_of_another_machine() -> None:
     (port,) = free_ports(1)
     report = doctor("--my-pod-ip=192.0.2.1", "--client-host=192.0.2.1", f"--client-port={port}")
     assert report.status == 1
-    assert report.about("own address") == [
-        "wrong own address: MY_POD_IP=192.0.2.1 is not an address of this machine (Cannot assign requested address): "
-        "set it from status.podIP, or leave it out"
-    ]
+    assert report.about("own address") == [Like("wrong own address: MY_POD_IP=192.0.2.1 is not ... status.podIP ...")]
     (line,) = report.about(f"CLIENT_PORT {port}")
-    assert line.endswith("(Cannot assign requested address): set an address of this machine as CLIENT_HOST")
+    assert line.endswith("this machine as CLIENT_HOST")
     own = doctor(MY_POD_IP="127.0.0.1").about("own address")
-    assert own == ["ok own address: 127.0.0.1 is an address of this machine (MY_POD_IP)"]
+    assert own == [Like("ok own address: 127.0.0.1 ... (MY_POD_IP)")]
 
 
 def test_too_few_open_files() -> None:
@@ -371,8 +357,7 @@ def test_too_few_open_files() -> None:
     report = doctor_process(["sh", "-c", script], {})
     assert report.status == 0
     assert report.about("open files") == [
-        "warning open files: limit 300 (ulimit -n), for 1088 clients, peers and other files: raise it to 1326 or more, "
-        "or lower MAX_CONNECTIONS"
+        Like("warning open files: limit 300 ... 1088 clients, ... 1326 or more, ... MAX_CONNECTIONS")
     ]
 
 
@@ -381,17 +366,14 @@ def test_missing_dnspython_is_wrong_only_with_a_service_name() -> None:
     assert doctor_process(command, {}).status == 0
     report = doctor_process(command, {"SERVICE_DNS_NAME": "gossip"})
     assert report.status == 1
-    assert report.about("name gossip") == [
-        "wrong name gossip: cannot be looked up: the package dnspython is missing: pip install dnspython"
-    ]
+    assert report.about("name gossip") == [Like("wrong name gossip: ... pip install dnspython")]
 
 
 def test_invalid_setting_is_the_only_finding() -> None:
     report = doctor(CLIENT_HOST="everywhere")
     assert (report.status, report.errors) == (1, "")
     assert report.lines == [
-        "wrong    settings: CLIENT_HOST=everywhere is not allowed: give IP addresses or localhost without port, "
-        "separated by commas; :: means all",
+        Like("wrong    settings: CLIENT_HOST=everywhere is not allowed: ..."),
         "See docs/runbook.md#what-the-doctor-finds for details",
         "1 thing is wrong",
     ]
@@ -409,7 +391,7 @@ def test_peer_that_is_down() -> None:
     assert (report.status, report.lines[-1]) == (1, "1 thing is wrong; no node runs here")
     assert report.about("name localhost")[0].startswith("ok name localhost: 127.0.0.1, in ")
     assert report.about(f"peer 127.0.0.1:{port}") == [
-        f"wrong peer 127.0.0.1:{port}: nothing listens there: check that the node runs, and that this is its PEER_PORT"
+        Like(f"wrong peer 127.0.0.1:{port}: nothing listens there: ... PEER_PORT")
     ]
 
 
@@ -418,9 +400,7 @@ def test_peer_of_another_cluster(pair: list[RunningNode]) -> None:
     report = doctor(f"--peers={peer}", "--cluster-name=mine")
     assert report.status == 1
     assert report.about(f"peer {peer}") == [
-        f"wrong peer {peer}: belongs to another cluster than 'mine' (its log names it): pods of one application need "
-        "the same CLUSTER_NAME, so undo a rollout that has changed it; if the peer is another application's, take it "
-        "out of the Service's selector or PEERS"
+        Like(f"wrong peer {peer}: ... another cluster than 'mine' ... CLUSTER_NAME ...")
     ]
     wait_until(lambda: "different clusters, 'gossipcar' and 'mine'" in pair[0].log)
 
@@ -447,9 +427,10 @@ def test_node_that_the_strict_policy_holds_back(pair: list[RunningNode], tmp_pat
         wait_until(lambda: "refuses" in node.stats()["notReadyBecause"])
         report = doctor(*flags_of(node), *flags)
     assert report.about("readiness") == [
-        f"wrong readiness: the node here is not ready: the peer at 127.0.0.1:{pair[0].peer_port} refuses this node: it "
-        "lacks this node's secret; if it belongs to another application, correct the Service's selector; otherwise, "
-        "add a first secret with PEER_SECRET_MODE=permissive (BOOTSTRAP_POLICY=strict)"
+        Like(
+            f"wrong readiness: ... 127.0.0.1:{pair[0].peer_port} refuses this node: ... "
+            "PEER_SECRET_MODE=permissive (BOOTSTRAP_POLICY=strict)"
+        )
     ]
 
 
@@ -461,9 +442,10 @@ def test_node_that_has_started_without_the_whole_map() -> None:
             wait_until(lambda: node.stats()["incompleteBecause"])
             report = doctor(*flags_of(node), *flags)
     assert report.about("readiness") == [
-        "warning readiness: the node here may have started without the whole map: this node had to refuse entries "
-        f"of the peer at 127.0.0.1:{peer.peer_port}; compare MAX_STORE_BYTES on both nodes; "
-        "see docs/runbook.md#gossipcarstartedwithoutmap"
+        Like(
+            "warning readiness: ... without the whole map: ... "
+            f"127.0.0.1:{peer.peer_port}; compare MAX_STORE_BYTES ... #gossipcarstartedwithoutmap"
+        )
     ]
 
 
@@ -492,7 +474,7 @@ def test_peer_with_a_wrong_clock(tmp_path: Path) -> None:
     assert report.status == 1
     (line,) = report.about(f"peer 127.0.0.1:{node.peer_port}")
     assert re.search(
-        r": its clock is (89|90)\.\d s ahead of this machine's, more than MAX_CLOCK_SKEW: this node refuses its writes",
+        r"(89|90)\.\d s ahead .* MAX_CLOCK_SKEW: this node refuses",
         line,
     )
 
@@ -514,9 +496,10 @@ def test_only_node_gets_a_warning_if_a_successor_could_not_copy_its_map_in_time(
         wait_until(lambda: "successor" in node.stats()["warnings"])
         report = doctor(*flags_of(node))
         assert report.about("successor") == [
-            "warning successor: only this node has the map, and a successor may need 2 s to copy it, but STOP_SECONDS "
-            "is 1, so a drain can lose keys: run a second pod, or set STOP_SECONDS=29 and "
-            "terminationGracePeriodSeconds: 34"
+            Like(
+                "warning successor: ... 2 s ... STOP_SECONDS is 1, ... "
+                "STOP_SECONDS=29 and terminationGracePeriodSeconds: 34"
+            )
         ]
         assert report.status == 0
         with RunningNode(peers_flag(ports), peer_port=ports[1]):

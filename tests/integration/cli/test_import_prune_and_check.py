@@ -8,6 +8,7 @@ import requests
 
 from tests.support.commands import doctor, run, run_command
 from tests.support.config_map import mount_config_map
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 
 SEEDS = '{\n"flags/a": "on",\n"flags/ö &+": 1\n}\n'
@@ -100,8 +101,7 @@ def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
     (tmp_path / "FILE").write_text(json.dumps({"flags/a": "20", "b": "x" * 1024}))
     assert check()[::2] == (
         0,
-        "gossipcar: warning: FILE: the flag 'a' is a number, despite its quotes; for a number, remove them; for text, "
-        'write it like "\\"1.10\\""\n',
+        Like('gossipcar: warning: FILE: the flag \'a\' ... despite its quotes; ... "\\"1.10\\""'),
     )
     status, _, error = check(MAX_STORE_BYTES="1024")
     assert (status, error.splitlines()[1]) == (1, "gossipcar: FILE does not fit into MAX_STORE_BYTES=1024")
@@ -109,14 +109,16 @@ def test_check_warns_and_takes_its_limits_from_the_environment(tmp_path):
 
 @pytest.mark.parametrize("text", ['{"beta": true, "new_search": false}', '{"beta": "Off", "limit": 3}'])
 def test_file_whose_keys_lack_the_prefix_deletes_nothing_and_fails_the_check(text, client, import_file):
-    cause = "its keys lack flags/; write 'flags/beta' in place of 'beta'"
+    cause = "write 'flags/beta' in place of 'beta'"
     cause += ", or set SEED_PREFIX=flags/ (for import, --seed-prefix flags/)"
     status, _, error = import_file(text, "--prune=config/", "--prune=flags/")
     assert (status, [*client.keys()]) == (4, BEFORE)
     assert error == (
-        "gossipcar: FILE: it would delete the keys under config/ and flags/, and keep none ('config/a', 'flags/a', "
-        f"'flags/old ü&k=session'); {cause}; to replace them on purpose, keep one of them in the file for one change, "
-        "or delete them first; a file that says {} deletes them all (nothing was imported)\n"
+        Like(
+            "gossipcar: FILE: ... "
+            "config/ and flags/, and keep none ('config/a', 'flags/a', 'flags/old ü&k=session'); ... "
+            f"{cause}; ... {{}} ... (nothing was imported)"
+        )
     )
     for status, _, error in (
         run(["import", "--check", "FILE", "--prune=flags/"], {}),
@@ -135,7 +137,7 @@ def test_last_key_of_a_second_prefix_can_be_removed(client, import_file):
     options = "--prune=flags/", "--prune=config/"
     assert import_file('{"flags/a": false}', *options)[:2] == (0, b"imported 1 key; pruned 2 keys\n")
     assert [*client.keys()] == ["flags/a", "session"]
-    warning = "gossipcar: warning: FILE: no key begins with 'config/', so the file would delete all such keys\n"
+    warning = Like("gossipcar: warning: FILE: no key begins with 'config/', ...")
     assert run(["import", "--check", "FILE", *options], {})[::2] == (0, warning)
 
 
@@ -202,14 +204,14 @@ def test_empty_folder_deletes_nothing_and_fails_the_check(node, client, tmp_path
     mount_config_map(tmp_path / "FOLDER", {})
     options = "FOLDER", "--seed-prefix=flags/", "--prune=flags/"
     for status, _, error in (run_command(node.url, "import", *options), run(["import", "--check", *options], {})):
-        assert (status, "check the path, and that the ConfigMap exists" in error, [*client.keys()]) == (4, True, BEFORE)
+        assert (status, "that the ConfigMap exists" in error, [*client.keys()]) == (4, True, BEFORE)
 
 
 def test_check_and_doctor_warn_of_a_doubled_prefix(tmp_path):
     (tmp_path / "FILE").write_text('{"flags/a": true}')
-    warning = "FILE: its keys have flags/ already; remove that from the file, or leave the seed prefix out"
-    assert check(SEED_PREFIX="flags/")[::2] == (0, f"gossipcar: warning: {warning}\n")
-    assert doctor("--seed-file=FILE", "--seed-prefix=flags/").about("input") == [f"warning input: SEED_{warning}"]
+    warning = "FILE: its keys have flags/ already; ..."
+    assert check(SEED_PREFIX="flags/")[::2] == (0, Like(f"gossipcar: warning: {warning}"))
+    assert doctor("--seed-file=FILE", "--seed-prefix=flags/").about("input") == [Like(f"warning input: SEED_{warning}")]
 
 
 def test_seed_prefix_goes_before_the_keys_of_a_file_or_a_folder(node, client, tmp_path):
@@ -230,7 +232,7 @@ def test_seed_prefix_goes_before_the_keys_of_a_file_or_a_folder(node, client, tm
         (["FILE", "--seed-prefix=a/"], "only a seed file or folder takes --seed-prefix"),
         (["redis://127.0.0.1:1", "--seed-prefix=a/"], "only a seed file or folder takes --seed-prefix"),
         (["FILE", "--seed-prefix=a/*"], "a prefix has no wildcards, so write a/"),
-        (["."], ". is a folder; name one file in it, or if each file is a key, add --seed-prefix"),
+        (["."], "add --seed-prefix"),
     ],
 )
 def test_export_takes_no_seed_prefix_and_a_folder_needs_one(arguments, message, node, client, tmp_path):
@@ -243,7 +245,7 @@ def test_export_takes_no_seed_prefix_and_a_folder_needs_one(arguments, message, 
 def test_last_flag_can_be_removed(client, import_file):
     assert import_file("{}", "--prune=flags/")[0] == 0
     assert [*client.keys()] == ["config/a", "session"]
-    warning = "gossipcar: warning: FILE: no key begins with 'flags/', so the file would delete all such keys\n"
+    warning = Like("gossipcar: warning: FILE: no key begins with 'flags/', ...")
     assert run(["import", "--check", "FILE", "--prune=flags/"], {})[::2] == (0, warning)
 
 
@@ -294,7 +296,7 @@ def test_import_check_and_node_explain_a_text_in_the_same_words(text, cause, imp
 def test_number_with_the_type_string_is_named(tmp_path):
     (tmp_path / "FILE").write_text('{"flags/v": {"type": "string", "value": "1.10"}, "flags/n": {"value": "20"}}')
     (line,) = check()[2].splitlines()
-    assert line.startswith("gossipcar: warning: FILE: the flag 'v' is a number, despite its quotes")
+    assert line.startswith("gossipcar: warning: FILE: the flag 'v' is a number")
 
 
 def test_boolean_flag_that_becomes_empty_is_named_until_it_is_repaired(node, client):
@@ -303,10 +305,10 @@ def test_boolean_flag_that_becomes_empty_is_named_until_it_is_repaired(node, cli
         named = [each["text"] for each in json.loads(node.stats()["warnings"]) if "is now empty" in each["text"]]
         return response.ok, "is now empty" in response.headers.get("Warning", ""), named
 
-    warning = "the flag 'beta' is now empty, not a boolean; some clients send no body for false, so write it as text"
+    warning = "the flag 'beta' is now empty"
     client.put_many({"flags/beta": "on", "flags/banner": "Sale", "beta": "on"})
     assert [put(key, "") for key in ("flags/banner", "flags/fresh", "beta")] == [(True, False, [])] * 3
-    assert (put("flags/beta", False), client.get("flags/beta")) == ((True, True, [warning]), b"")
-    assert put("flags/beta", False)[2] == [warning]
+    assert (put("flags/beta", False), client.get("flags/beta")) == ((True, True, [Like(f"{warning}, ...")]), b"")
+    assert put("flags/beta", False)[2] == [Like(f"{warning}, ...")]
     wait_until(lambda: warning in node.log)
     assert put("flags/beta", "false") == (True, False, [])

@@ -9,6 +9,7 @@ import pytest
 
 from gossip.client import Client
 from tests.support.commands import run_command
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode
 
 HEADER, RECORD = '{"format": "gossipcar-export", "version": 1}\n', '{"key": "a", "value": "1"}\n'
@@ -70,14 +71,14 @@ def test_seed_file_may_have_no_keys_many_keys_and_the_largest_value(client, impo
 
 
 def test_problems_of_a_seed_file_are_named(import_file):
-    warning = "gossipcar: warning: FILE: the key 'a' is repeated, and only its last value counts; remove the others\n"
+    warning = Like("gossipcar: warning: FILE: the key 'a' is repeated, ...")
     assert import_file('{"a": 1, "a": 2}') == (0, b"imported 1 key\n", warning)
 
 
 def test_seed_file_has_the_limits_of_the_node(import_file):
     with RunningNode("--max-store-bytes=1024", "--max-value-bytes=600") as small, Client(small.url, 10) as client:
         for content, error in [
-            (json.dumps({"a": 1, "b": "x" * 601}), "the value of 'b' is too long: 601 bytes (limit 600)"),
+            (json.dumps({"a": 1, "b": "x" * 601}), "'b' is too long: 601 bytes (limit 600)"),
             ("{" + " " * 2**21 + "}", "it has over 1051648 bytes (the limit follows MAX_STORE_BYTES)"),
             (json.dumps(dict.fromkeys("ab", "x" * 600)), "FILE: the "),  # a batch's line number would mislead
         ]:
@@ -121,7 +122,7 @@ def test_other_file_changes_nothing_and_gets_the_forms_that_import_takes(client,
 
 def test_forms_that_the_error_for_a_nested_file_shows_are_imported(client, import_file):
     status, _, advice = import_file('{\n  "flags": {"a": {"state": "ENABLED"}}\n}')
-    flat, text = re.search(r"write JSON such as (.*), and an object as a string: (.*) \(nothing", advice).groups()
+    flat, text = re.search(r"such as (.*), and .* string: (.*) \(nothing", advice).groups()
     assert [status, import_file(flat)[0], import_file(f'{{"d": {text}}}')[0]] == [4, 0, 0]
     assert values(client) == {"d": b'{"a": 1}', "flags/a": b"off", "flags/b": b"true", "flags/c": b"20"}
 

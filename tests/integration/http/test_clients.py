@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import requests
 
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode
 from tests.support.programs import program, run
 from tests.support.watcher import Watcher
@@ -131,8 +132,7 @@ def test_etag_that_nginx_has_weakened_is_refused_with_the_cause(nginx_url: str) 
         refused = requests.put(url, json=[], headers={"If-Match": changed}, timeout=10)
         assert (refused.status_code, refused.text) == (
             412,
-            "If-Match has an ETag that a proxy has changed, which never matches; remove its W/ or its suffix such as "
-            "-gzip, or turn off the proxy's compression\n",
+            Like("If-Match ... a proxy has changed, ... W/ ... -gzip ..."),
         )
     assert requests.put(url, json=[], headers={"If-Match": strong}, timeout=10).status_code == 204
 

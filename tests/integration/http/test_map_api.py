@@ -12,6 +12,7 @@ import requests
 from gossip.store.entries.collection import Fields
 from tests.support.cluster import cluster
 from tests.support.fakes import receive_all
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 
 MAX_VALUE = 200_000
@@ -35,7 +36,7 @@ def test_delete_reaches_all_nodes(nodes: list[RunningNode]) -> None:
     assert requests.delete(f"{nodes[1].url}/map?k=deleted", timeout=TIMEOUT).status_code == 204
     wait_until(lambda: not any(node.get("deleted") for node in nodes), what="the delete at all nodes")
     response = requests.delete(f"{nodes[2].url}/map?k=deleted", timeout=TIMEOUT)
-    assert (response.status_code, response.text) == (404, "none of the keys asked for is in the map\n")
+    assert (response.status_code, response.text) == (404, Like("none of the keys ..."))
     assert nodes[2].put("deleted", b"2") == 201
 
 

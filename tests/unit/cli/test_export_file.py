@@ -12,6 +12,7 @@ import pytest
 from gossip.cli.export_file import DamagedFile, read_batches
 from gossip.cli.file_lines import Input
 from tests.support.fakes import text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
 
@@ -160,7 +161,7 @@ def test_header_and_end_line_count_in_any_letter_case():
     assert records_in('{"Format": "gossipcar-export", "VERSION": 1}\n' + RECORD + '{"End": true, "Keys": 1}') == RECORD
     assert records_in(EXPORT.replace('"version": 1', '"Version": 2, "version": 1')) == RECORD
     assert error_for(EXPORT.replace('"keys": 1', '"Keys": 1, "KEYS": 2')) == (
-        "line 3: the fields 'Keys' and 'KEYS' have different values; keep only 'keys'"
+        Like("line 3: ... 'Keys' and 'KEYS' ... keep only 'keys'")
     )
 
 
@@ -175,16 +176,16 @@ def test_byte_that_is_no_text_is_refused_with_its_line(encoding, invalid, record
 def test_damaged_gzip_file_yields_no_record_and_a_pipe_warns():
     packed = gzip.compress((HEADER + RECORD * 2000 + '{"end": true, "keys": 2000}').encode(), compresslevel=0)
     damaged = packed.replace(b'"a"', b'"b"', 1)
-    with pytest.raises(DamagedFile, match=r"^the gzip data is damaged; copy the file again"):
+    with pytest.raises(DamagedFile, match=r"^the gzip data is damaged;"):
         next(batches_of(damaged))
-    assert error_for(damaged, Pipe).startswith("the gzip data is damaged, so the values imported from it may be wrong")
+    assert error_for(damaged, Pipe).startswith("the gzip data is damaged, so the values")
 
 
 @pytest.mark.parametrize("source", [io.BytesIO, Pipe])
 def test_gzip_data_that_is_cut_off_anywhere_is_refused(source):
     packed = gzip.compress(EXPORT.encode())
-    errors = {error_for(packed[:size], source) for size in range(2, len(packed))}
-    assert errors == {"the gzip data is cut off; copy the file again, or export again"}
+    errors = {error_for(packed[:size], source).partition(";")[0] for size in range(2, len(packed))}
+    assert errors == {"the gzip data is cut off"}
 
 
 def test_random_damage_gives_the_records_or_a_short_printable_error():

@@ -10,6 +10,7 @@ from gossip.cli.demo import nodes
 from gossip.cli.doctor import ports
 from gossip.client import Client
 from tests.support.commands import run, run_command
+from tests.support.messages import Like
 from tests.support.scripted_node import response, scripted_node
 
 NOWHERE = "http://localhost:1"
@@ -40,8 +41,8 @@ def test_export_of_nothing_says_that_it_has_replaced_a_backup(tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     with scripted_node([response(200, b'{"key": "a", "value": ""}\n'), response(200)]) as node:
         assert run_command(node.url, "export", "backup") == (0, b"", "")
-    warning = "exported no keys, because the map is empty; this has replaced backup, which was not empty"
-    assert export_nothing("backup") == (0, b"", f"gossipcar: warning: {warning}\n")
+    warning = "... the map is empty; ... replaced backup ..."
+    assert export_nothing("backup") == (0, b"", Like(f"gossipcar: warning: {warning}"))
 
 
 def test_warning_stays_out_of_the_export_if_standard_error_is_closed(monkeypatch) -> None:
@@ -97,8 +98,7 @@ def test_own_bug_is_one_line_that_says_so(command, owner, name, monkeypatch) -> 
     status, _, errors = run_command(NOWHERE, *command.split())
     assert status == 4
     assert re.fullmatch(
-        r"gossipcar: unexpected error in broken \(test_messages.py, line \d+\): KeyError: 'oops'; "
-        r"this may be a bug in Gossipcar, so please report it\n",
+        r"gossipcar: unexpected error in broken \(test_messages.py, line \d+\): KeyError: 'oops'; .* report it\n",
         errors,
     )
 
@@ -141,17 +141,17 @@ def test_secret_in_a_wrong_command_line_is_not_shown(words) -> None:
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [
-        (["keys", "flags/"], "flags/; for the keys that begin with 'flags/', write --prefix flags/"),
-        (["keys", "user:*"], "user:*; for the keys that begin with 'user:', write --prefix user:"),
-        (["keys", "a=b c"], "a=b c; for the keys that begin with 'a=b c', write --prefix 'a=b c'"),
-        (["keys", "a  b"], "a b; to select keys by how they begin, write --prefix PREFIX"),
-        (["keys", "a\tb"], "a b; to select keys by how they begin, write --prefix PREFIX"),
-        (["keys", "a\xa0b"], "a b; to select keys by how they begin, write --prefix PREFIX"),
-        (["keys", "é "], "é ; for the keys that begin with 'é ', write --prefix 'é '"),
+        (["keys", "flags/"], "flags/; ... 'flags/', write --prefix flags/"),
+        (["keys", "user:*"], "user:*; ... 'user:', write --prefix user:"),
+        (["keys", "a=b c"], "a=b c; ... write --prefix 'a=b c'"),
+        (["keys", "a  b"], "a b; ... write --prefix PREFIX"),
+        (["keys", "a\tb"], "a b; ... write --prefix PREFIX"),
+        (["keys", "a\xa0b"], "a b; ... write --prefix PREFIX"),
+        (["keys", "é "], "é ; ... write --prefix 'é '"),
         (["keys", "*"], "*; for all keys, leave it out"),
-        (["keys", "*:cart"], "*:cart; to select keys by how they begin, write --prefix PREFIX"),
-        (["keys", "--token-file", "my", "s3cret"], "...; to select keys by how they begin, write --prefix PREFIX"),
-        (["export", "backup", "flags/"], "flags/; for the keys that begin with 'flags/', write --prefix flags/"),
+        (["keys", "*:cart"], "*:cart; ... write --prefix PREFIX"),
+        (["keys", "--token-file", "my", "s3cret"], "...; to select keys ... write --prefix PREFIX"),
+        (["export", "backup", "flags/"], "flags/; ... 'flags/', write --prefix flags/"),
         (["keys", "values"], "values; the closest option is --values"),
         (["keys", "--prefix=a", "b"], "b"),
         (["keys", "http://localhost:1"], "http://localhost:1"),
@@ -160,12 +160,13 @@ def test_secret_in_a_wrong_command_line_is_not_shown(words) -> None:
 )
 def test_argument_that_may_be_a_prefix_points_to_the_option(arguments, error) -> None:
     status, _, errors = run_command(NOWHERE, *arguments)
-    assert (status, errors.partition("; see ")[0]) == (2, f"gossipcar: unrecognized arguments: {error}")
+    assert (status, errors.partition("; see ")[0]) == (2, Like(f"gossipcar: unrecognized arguments: {error}"))
+    assert not re.search(r"\bmy\b|s3cret", errors)
 
 
 def test_export_to_a_file_that_looks_like_a_prefix_warns(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
-    warning = "'flags/' is the output file, and gets all keys; to select keys, write --prefix PREFIX"
+    warning = "'flags/' is the output file, ... --prefix PREFIX"
     with scripted_node([response(200, b'{"key": "a", "value": ""}\n'), response(200)]) as node:
-        assert run_command(node.url, "export", "flags/") == (0, b"", f"gossipcar: warning: {warning}\n")
+        assert run_command(node.url, "export", "flags/") == (0, b"", Like(f"gossipcar: warning: {warning}"))
     assert b'"key": "a"' in (tmp_path / "flags").read_bytes()

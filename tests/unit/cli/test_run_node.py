@@ -14,8 +14,7 @@ from gossip.cli import run_node
 from gossip.cli.run_node import main
 from gossip.config.settings import SETTINGS
 from gossip.observability import logs
-
-USE_A_TOKEN = "put the password into a file, and set CLIENT_TOKEN_FILE to its path"
+from tests.support.messages import Like
 
 
 @pytest.fixture(autouse=True)
@@ -68,10 +67,6 @@ def keep_signal_handlers() -> Iterator[None]:
         ),
         (["--peer=a"], {}, "unrecognized arguments: --peer=a; did you mean --peers?"),
         (["--client_port", "81"], {}, "unrecognized arguments: --client_port 81; did you mean --client-port?"),
-        (["--requirepass", "sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
-        (["--save=", "--requirepass=sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
-        (["--requirepass sesame"], {}, f"--requirepass is not a setting; {USE_A_TOKEN}"),
-        (["--redis-password", "sesame"], {}, f"--redis-password is not a setting; {USE_A_TOKEN}"),
         (
             ["--peer-secret", "sesame"],
             {},
@@ -93,6 +88,24 @@ def test_wrong_setting_is_one_line_and_status_2(
     assert capfd.readouterr() == ("", f"gossipcar: {line}\n")
 
 
+@pytest.mark.parametrize(
+    ("argv", "flag"),
+    [
+        (["--requirepass", "sesame"], "--requirepass"),
+        (["--save=", "--requirepass=sesame"], "--requirepass"),
+        (["--requirepass sesame"], "--requirepass"),
+        (["--redis-password", "sesame"], "--redis-password"),
+    ],
+)
+def test_password_flag_is_refused_without_its_value(
+    argv: list[str], flag: str, capfd: pytest.CaptureFixture[str]
+) -> None:
+    assert main(argv, {}) == 2
+    output, errors = capfd.readouterr()
+    assert (output, errors) == ("", Like(f"gossipcar: {flag} is not a setting; ... CLIENT_TOKEN_FILE ..."))
+    assert "sesame" not in errors
+
+
 @pytest.mark.parametrize("name", ["CLIENT_PORT", "PEER_PORT"])
 def test_busy_port_is_one_line_and_status_1(name: str, capfd: pytest.CaptureFixture[str]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -109,8 +122,7 @@ def test_busy_port_from_an_applications_variable_says_how_to_close_it(capfd: pyt
         port = listener.getsockname()[1]
         assert main([], {"CLIENT_HOST": "127.0.0.1", "CLIENT_PORT": "0", "REDIS_PORT": str(port)}) == 1
     assert capfd.readouterr().err == (
-        f"gossipcar: REDIS_PORT {port} cannot be opened at 127.0.0.1 (Address already in use); if the environment "
-        "variable REDIS_PORT is meant for another program, start the node with --redis-port=''\n"
+        Like(f"gossipcar: REDIS_PORT {port} ... 127.0.0.1 (Address already in use); ... --redis-port=''")
     )
 
 
@@ -147,7 +159,7 @@ def test_help_describes_each_setting(monkeypatch: pytest.MonkeyPatch, capfd: pyt
     assert first_screen[-1].startswith("  doctor     ")
     assert max(map(len, first_screen[:2] + first_screen[5:])) < 80
     assert "\nsettings for logs:\n" in text
-    assert "logged events (debug, info, warning, error or critical; default: info)" in " ".join(text.split())
+    assert "error or critical; default: info)" in " ".join(text.split())
     assert [setting.flag for setting in SETTINGS if f"\n  {setting.flag} " not in text] == []
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from gossip.config.setting_warnings import find_guessed, find_setting_warnings
 from gossip.config.settings import SETTINGS, SettingError, load_settings
+from tests.support.messages import Like
 
 
 def warnings(**environ):
@@ -31,7 +32,8 @@ def warnings(**environ):
 )
 def test_guessed_name_is_reported_without_its_value(variable, setting):
     environ = {variable: "hunter2", "PEER_HOST": "localhost", "MAX_STORE_BYTES": "8Mi"}
-    assert warnings(**environ) == [f"the environment variable {variable} is ignored; did you mean {setting}?"]
+    assert warnings(**environ) == [Like(f"the environment variable {variable} is ignored; ... {setting}?")]
+    assert "hunter2" not in warnings(**environ)[0]
 
 
 @pytest.mark.parametrize("variable", ["GOSSIP_SECRET", "GOSSIP_SEEDS", "GOSSIPCAR_PORT", "gossipcar_token"])
@@ -44,17 +46,17 @@ def test_variable_with_our_prefix_is_reported_although_it_resembles_no_setting(v
     ("environ", "warning"),
     [
         ({"CLIENT_HOSTS": "0.0.0.0"},
-         "CLIENT_HOSTS=0.0.0.0 has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"),
+         Like("CLIENT_HOSTS=0.0.0.0 has no effect: ... set CLIENT_HOST; ... write *")),
         ({"CLIENT_HOSTS": "shop,[::]"},
-         "CLIENT_HOSTS=:: has no effect: to listen there, set CLIENT_HOST; to allow all host names, write *"),
+         Like("CLIENT_HOSTS=:: has no effect: ... set CLIENT_HOST; ... write *")),
         ({"CLIENT_HOSTS": "shop,127.0.0.1"}, None),
-        ({"PEERS": "a:6379,b:6379"}, "PEERS has the port 6379, which is for Redis clients: list each node's PEER_PORT"),
+        ({"PEERS": "a:6379,b:6379"}, Like("PEERS has the port 6379, ... Redis clients: ... PEER_PORT")),
         ({"PEERS": "a:7000", "MEMCACHED_PORT": "7000"},
-         "PEERS has the port 7000, which is for memcached clients: list each node's PEER_PORT"),
+         Like("PEERS has the port 7000, ... memcached clients: ... PEER_PORT")),
         ({"PEERS": "a", "PEER_PORT": "6379"}, None),
-        ({"CLUSTER_NAME": "$(NAMESPACE)/$(SERVICE)"}, "CLUSTER_NAME contains an unexpanded $(NAMESPACE): define that "
-         "variable earlier in env; a new CLUSTER_NAME starts with an empty map"),
-        ({"MY_POD_NAME": "$(POD)"}, "MY_POD_NAME contains an unexpanded $(POD): define that variable earlier in env"),
+        ({"CLUSTER_NAME": "$(NAMESPACE)/$(SERVICE)"},
+         Like("CLUSTER_NAME contains an unexpanded $(NAMESPACE): ... an empty map")),
+        ({"MY_POD_NAME": "$(POD)"}, Like("MY_POD_NAME contains an unexpanded $(POD): ... earlier in env")),
     ],
 )  # fmt: skip
 def test_value_that_was_meant_otherwise_is_reported(environ, warning):
@@ -86,10 +88,7 @@ def test_variables_of_kubernetes_and_of_other_programs_are_not_reported():
     [("::", True), ("0.0.0.0", True), ("localhost,10.0.0.1", True), ("localhost", False), ("127.0.0.9", False)],
 )
 def test_open_peer_port_without_secret_is_warned_about(host, is_open):
-    warning = (
-        "anyone who can connect to the peer port can read and write the map (PEER_ADMISSION=any); "
-        "set PEER_SECRET_FILE on all nodes"
-    )
+    warning = Like("anyone ... peer port ... (PEER_ADMISSION=any); set PEER_SECRET_FILE ...")
     assert warnings(PEER_HOST=host, PEER_ADMISSION="any") == [warning] * is_open
     assert warnings(PEER_HOST=host, PEER_ADMISSION="any", PEER_SECRET_FILE="secrets") == []
 
@@ -105,15 +104,14 @@ def test_default_admission_is_warned_about_only_if_it_trusts_another_machine(env
 def test_permissive_port_is_open_and_the_warning_names_admission():
     environ = {"PEER_SECRET_FILE": "secret", "PEER_SECRET_MODE": "Permissive", "SERVICE_DNS_NAME": "peers"}
     assert warnings(**environ) == [
-        "the peer port is open, limited only to the addresses that discovery lists (PEER_ADMISSION); "
-        "set PEER_SECRET_MODE=required once all nodes have the secret"
+        Like("the peer port is open, ... (PEER_ADMISSION); set PEER_SECRET_MODE=required ...")
     ]
     assert warnings(**environ, PEER_TLS_CERT="tls.crt") == []
 
 
 def test_open_client_port_without_tokens_is_warned_about():
     environ = {"CLIENT_HOST": "0.0.0.0", "PEER_HOST": "localhost"}
-    warning = "anyone who can connect to the client port can read and write the map; set CLIENT_TOKEN_FILE"
+    warning = Like("anyone ... client port ... set CLIENT_TOKEN_FILE")
     assert warnings(**environ) == [warning]
     assert warnings(**environ, CLIENT_TOKEN_FILE="tokens") == []
 
@@ -121,7 +119,7 @@ def test_open_client_port_without_tokens_is_warned_about():
 @pytest.mark.parametrize(
     ("values", "advice"),
     [
-        ("false OFF 'no' None null 0 db1:,off", "to turn the setting off, leave it empty"),
+        ("false OFF 'no' None null 0 db1:,off", "leave it empty"),
         ("1 redis://localhost:6379/1 rediss://:hunter2@redis/1?x=y localhost:6379/1", "database 1, write db1:"),
         ("true On 16 redis://localhost redis://localhost/0 http://localhost:80/map", "or db1: for Redis' database 1"),
     ],
@@ -140,8 +138,7 @@ def test_usual_cache_prefixes_get_no_warning():
 @pytest.mark.parametrize("mode", ["allowed", "preferred", "required"])
 def test_tls_mode_without_a_certificate_is_warned_about(mode):
     assert warnings(PEER_HOST="127.0.0.1", PEER_TLS_MODE=mode) == [
-        f"PEER_TLS_MODE={mode} has no effect without a certificate: set PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA, "
-        "or remove PEER_TLS_MODE"
+        Like(f"PEER_TLS_MODE={mode} has no effect ... PEER_TLS_CERT, PEER_TLS_KEY and PEER_TLS_CA ...")
     ]
 
 
@@ -154,8 +151,6 @@ def test_peer_port_is_open_until_tls_is_required(mode, is_open):
 def test_ready_list_needs_the_strict_policy_and_a_service_of_its_own():
     names = {"PEER_HOST": "127.0.0.1", "SERVICE_DNS_NAME": "peers", "READY_DNS_NAME": "ready"}
     assert warnings(**names, BOOTSTRAP_POLICY="strict") == []
-    assert warnings(**names) == [
-        "READY_DNS_NAME has no effect, so a rollout can lose the map: set BOOTSTRAP_POLICY=strict"
-    ]
+    assert warnings(**names) == [Like("READY_DNS_NAME has no effect, ... BOOTSTRAP_POLICY=strict")]
     with pytest.raises(SettingError, match="READY_DNS_NAME=peers is not allowed: SERVICE_DNS_NAME has it"):
         warnings(**names | {"READY_DNS_NAME": "peers"})

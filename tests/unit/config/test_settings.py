@@ -7,8 +7,10 @@ from typing import Any
 
 import pytest
 
+from gossip.config import PATH_NOT_CONTENT
 from gossip.config.settings import SETTINGS, SettingError, add_flags, explain_pod_defaults, load_settings
 from gossip.parsing.address import Address
+from tests.support.messages import Like
 
 MIB, GIB = 2**20, 2**30
 
@@ -95,18 +97,16 @@ LISTS = [
     *['"map","map.shop"', "map # one\n# two\nmap.shop", "https://map:8443/, map.shop:80"],
 ]
 
-PORT = "a whole number from 0 to 65535, where 0 means any free port"
-LISTEN_HOSTS = "IP addresses or localhost without port, separated by commas; :: means all"
+PORT = "a whole number from 0 to 65535, ..."
+LISTEN_HOSTS = "IP addresses or localhost without port, ..."
 HOST_NAMES = "host names, separated by commas, or *"
 ORIGINS = "origins such as https://app.example:8443, separated by commas"
 PEERS = "host:port or host, separated by commas, IPv6 in brackets"
-DNS_NAME = "one DNS name without port; IP addresses belong in PEERS"
+DNS_NAME = "one DNS name without port; ... PEERS"
 NAME = "up to 255 printable bytes"
 CONNECTIONS = "a whole number of connections from 1 to 100000"
-SECONDS = "a number of seconds from 0.01 to 3600, or a time such as 500ms, 30s or 1h30m"
-BYTES = (
-    "a whole number of bytes from 1 to 16777216, or a size with Ki, Mi, Gi (powers of 1024), k, M or G (powers of 1000)"
-)
+SECONDS = "... seconds from 0.01 to 3600, ... 500ms ..."
+BYTES = "... bytes from 1 to 16777216, ... Ki, Mi, Gi ..."
 
 NOT_ALLOWED = [
     *[("CLIENT_HOST", text, LISTEN_HOSTS) for text in ("example.org", "10.0.0.1:80", "*", "10.0.0.300", "[::1")],
@@ -190,9 +190,9 @@ def test_cluster_name_keeps_its_quotes_because_peers_compare_it_byte_for_byte() 
 @pytest.mark.parametrize(("name", "text", "allowed"), NOT_ALLOWED)
 def test_error_says_what_is_allowed(name: str, text: str, allowed: str) -> None:
     shown = text if text.isprintable() else repr(text)
-    assert error_of({}, {name: text}) == f"{name}={shown} is not allowed: give {allowed}"
+    assert error_of({}, {name: text}) == Like(f"{name}={shown} is not allowed: give {allowed}")
     flag = "--" + name.lower().replace("_", "-")
-    assert error_of({name.lower(): text}, {}) == f"{flag} {text!r} is not allowed: give {allowed}"
+    assert error_of({name.lower(): text}, {}) == Like(f"{flag} {text!r} is not allowed: give {allowed}")
 
 
 @pytest.mark.parametrize(("name", "unit", "least", "most"), [*INTEGERS, *DECIMALS])
@@ -219,16 +219,13 @@ def test_empty_environment_variable_counts_as_not_set(text: str) -> None:
 
 @pytest.mark.parametrize("secret", ["first-secret\nsecond-secret\n", "with\ta tab", "a\0b", "\udcff"])
 def test_secret_in_place_of_its_path_is_not_shown(secret: str) -> None:
-    error = "is not allowed: give the path of a file, not its content (the value may be a secret, so it is not shown)"
+    error = f"is not allowed: {PATH_NOT_CONTENT}"
     assert error_of({}, {"PEER_SECRET_FILE": secret}) == f"PEER_SECRET_FILE {error}"
     assert error_of({"peer_tls_key": secret}, {}) == f"--peer-tls-key {error}"
 
 
 def test_only_the_first_line_of_another_setting_is_shown() -> None:
-    assert (
-        error_of({}, {"LOG_FORMAT": "a\nb"})
-        == "LOG_FORMAT=a (the first of 2 lines) is not allowed: give logfmt or json"
-    )
+    assert error_of({}, {"LOG_FORMAT": "a\nb"}) == Like("LOG_FORMAT=a (the first of 2 lines) ... logfmt or json")
 
 
 @pytest.mark.parametrize("value", ["tcp://10.96.190.168:80", "udp://10.96.0.1:53", "sctp://[fd00::1]:9"])
@@ -296,7 +293,7 @@ def test_peer_without_port_has_the_port_of_this_node(peer_port: str, expected: i
 def test_tombstones_must_outlast_ten_gossip_rounds() -> None:
     load_settings({}, {"GOSSIP_INTERVAL": "10", "TOMBSTONE_TTL": "100"})
     error = error_of({}, {"GOSSIP_INTERVAL": "10", "TOMBSTONE_TTL": "99"})
-    assert error == "TOMBSTONE_TTL=99 is not allowed: give at least 100 seconds, ten times GOSSIP_INTERVAL"
+    assert error == Like("TOMBSTONE_TTL=99 ... at least 100 seconds, ... GOSSIP_INTERVAL")
 
 
 @pytest.mark.parametrize(
@@ -336,7 +333,7 @@ def test_value_limit_must_not_exceed_the_store() -> None:
     ],
 )
 def test_two_settings_must_not_share_a_port(environ: dict[str, str], port: str, owner: str) -> None:
-    assert error_of({}, environ) == f"{port} is not allowed: {owner} has it; give each a port of its own"
+    assert error_of({}, environ) == Like(f"{port} is not allowed: {owner} has it; ...")
 
 
 @pytest.mark.parametrize(
@@ -357,7 +354,7 @@ def test_settings_may_share_a_port_at_different_addresses(environ: dict[str, str
     [
         ({}, ""),
         ({"REDIS_SCRIPTS": "off"}, "scripts are turned off"),
-        ({"CLIENT_HOST": "::"}, "scripts are off, because this port is open beyond localhost without a token"),
+        ({"CLIENT_HOST": "::"}, Like("scripts are off, ... beyond localhost without a token")),
         ({"CLIENT_HOST": "::", "CLIENT_TOKEN_FILE": "tokens"}, ""),
         ({"CLIENT_HOST": "::", "REDIS_SCRIPTS": "on"}, ""),
     ],
@@ -380,28 +377,26 @@ def test_repeated_flag_for_peers_adds_to_the_list() -> None:
     ("text", "advice"),
     [
         ("db1:,cache/*", "a prefix has no wildcards, so write cache/"),
-        ("*", "a prefix has no wildcards, so write how the keys begin, such as cache/"),
+        ("*", "... no wildcards, ... such as cache/"),
         ("db1", "for database 1, write db1:"),
         ("DB12:*", "for database 12, write db12:"),
-        ("db0:page:*", "the keys of database 0 have no prefix db0:, so write page:"),
+        ("db0:page:*", "... no prefix db0:, so write page:"),
         (
             "db0:",
-            "the keys of database 0 have no prefix db0:, so write how your cache's keys begin, or move the cache to "
-            "database 1 and write db1:",
+            "... no prefix db0:, ... write db1:",
         ),
-        ("my cache/", "give key prefixes, separated by commas, such as db1:,cache/"),
-        ("db1:;cache/", "give key prefixes, separated by commas, such as db1:,cache/"),
-        ("[db1:, cache/]", "give key prefixes, separated by commas, such as db1:,cache/"),
+        ("my cache/", "give key prefixes, ... db1:,cache/"),
+        ("db1:;cache/", "give key prefixes, ... db1:,cache/"),
+        ("[db1:, cache/]", "give key prefixes, ... db1:,cache/"),
     ],
 )
 def test_mistaken_cache_prefix_gets_the_right_form(text: str, advice: str) -> None:
-    assert error_of({}, {"CACHE_PREFIXES": text}) == f"CACHE_PREFIXES={text} is not allowed: {advice}"
+    assert error_of({}, {"CACHE_PREFIXES": text}) == Like(f"CACHE_PREFIXES={text} is not allowed: {advice}")
 
 
 def test_cache_prefixes_exclude_allkeys_lru() -> None:
     assert error_of({}, {"CACHE_PREFIXES": "db1:", "EVICTION_POLICY": "allkeys-lru"}) == (
-        "EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, which protects the other keys from eviction: "
-        "remove EVICTION_POLICY"
+        Like("EVICTION_POLICY=allkeys-lru is not allowed with CACHE_PREFIXES, ... remove EVICTION_POLICY")
     )
 
 

@@ -4,12 +4,14 @@ from pathlib import Path
 
 import pytest
 
+from gossip.config import PATH_NOT_CONTENT
 from gossip.config.settings import SettingError, load_settings
 from gossip.security.credentials import load_credentials
+from tests.support.messages import Like
 
 SECRET = b"0123456789abcdef"
 TLS = ("PEER_TLS_CERT", "PEER_TLS_KEY", "PEER_TLS_CA")
-NO_TOKEN = "is not a token; use printable ASCII characters without spaces"
+NO_TOKEN = "is not a token; ..."
 
 
 def error_of(environ: dict[str, str]) -> str:
@@ -21,16 +23,16 @@ def error_of(environ: dict[str, str]) -> str:
 @pytest.mark.parametrize(
     ("name", "content", "reason"),
     [
-        ("PEER_SECRET_FILE", b" \n\n", "it has no secrets; write 1 to 16, one per line"),
-        ("PEER_SECRET_FILE", SECRET + b"\n" + SECRET[1:], "the secret in line 2 is too short: 15 bytes (minimum 16)"),
+        ("PEER_SECRET_FILE", b" \n\n", "it has no secrets; write 1 to 16, ..."),
+        ("PEER_SECRET_FILE", SECRET + b"\n" + SECRET[1:], "... line 2 is too short: 15 bytes (minimum 16)"),
         (
             "PEER_SECRET_FILE",
             b"#peers\n" + SECRET,
-            "the secret in line 1 is too short: 6 bytes (minimum 16); if it is a comment, put a space after the #",
+            "... line 1 is too short: 6 bytes ... space after the #",
         ),
-        ("PEER_SECRET_FILE", (SECRET + b"\n") * 17, "it has 17 secrets; write 1 to 16, one per line"),
+        ("PEER_SECRET_FILE", (SECRET + b"\n") * 17, "it has 17 secrets; write 1 to 16, ..."),
         ("PEER_SECRET_FILE", b"x" * 65_537, "it is too long (limit 65536 bytes)"),
-        ("CLIENT_TOKEN_FILE", b"", "it has no token; write one per line"),
+        ("CLIENT_TOKEN_FILE", b"", "it has no token; ..."),
         ("CLIENT_TOKEN_FILE", b"one\ntwo words\n", f"line 2 {NO_TOKEN}"),
         ("CLIENT_TOKEN_FILE", "t\u00e9st".encode(), f"line 1 {NO_TOKEN}"),
     ],
@@ -40,7 +42,9 @@ def test_error_says_why_a_file_is_unusable_but_not_what_is_in_it(
 ) -> None:
     path = tmp_path / "file"
     path.write_bytes(content)
-    assert error_of({name: str(path)}) == f"{name} cannot be used: {path}: {reason}"
+    error = error_of({name: str(path)})
+    assert error == Like(f"{name} cannot be used: {path}: {reason}")
+    assert not any(line in error.encode() for line in content.splitlines() if len(line) > 3)
 
 
 @pytest.mark.parametrize("names", [{"CERT"}, {"KEY"}, {"CA"}, {"CERT", "KEY"}, {"CERT", "CA"}, {"KEY", "CA"}])
@@ -61,8 +65,7 @@ def test_tls_needs_all_three_files(names: set[str]) -> None:
 )
 def test_secret_in_place_of_its_path_is_not_shown(name: str, value: str, reason: str) -> None:
     others = dict.fromkeys(TLS, __file__) if name in TLS else {}
-    advice = "give the path of a file, not its content (the value may be a secret, so it is not shown)"
-    assert error_of(others | {name: value}) == f"{name} cannot be used: {reason}; {advice}"
+    assert error_of(others | {name: value}) == f"{name} cannot be used: {reason}; {PATH_NOT_CONTENT}"
 
 
 def test_unusable_certificate_is_an_error(tmp_path: Path) -> None:

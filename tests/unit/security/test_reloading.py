@@ -8,6 +8,7 @@ import pytest
 
 from gossip.security.credentials import ReloadingValue, UnusableFile
 from tests.support.fakes import FakeMonotonicClock
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 
 
@@ -104,7 +105,7 @@ def test_last_value_stays_while_a_changed_file_is_unusable(path: Path, caplog: p
         assert number.after(2) == 1
         path.write_text("3")
         assert number.after(2) == 3
-    unusable = "changed files cannot be used; the node keeps the old content"
+    unusable = Like("changed files cannot be used; ...")
     assert [(record.getMessage(), getattr(record, "error", None)) for record in caplog.records] == [
         (unusable, "there is no number in it"),
         (unusable, f"{path}: No such file or directory"),

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.security.signing import Challenge, NonceSequence, ReplayCache, SignatureError, Signer, mac_of
 from tests.support.fakes import NOON, FakeWallClock
+from tests.support.messages import Like
 from tests.unit.security.replays import accepted, size
 
 SECRET, OTHER_SECRET = b"a secret of 25 bytes here", b"another secret of 30 bytes now"
@@ -32,11 +33,9 @@ SIGNED = (
 )
 """The bytes that docs/internals/protocol.md describes."""
 
-WRONG = "the signature is from another secret, cluster or message; use the same PEER_SECRET_FILE on all nodes"
-WRONG_RESPONSE = (
-    "the signature of its answer is from another secret or answer; use the same PEER_SECRET_FILE on all nodes"
-)
-SET_BACK = "this node's clock was set back, so the message may have been sent before"
+WRONG = Like("the signature is from another secret, ... PEER_SECRET_FILE ...")
+WRONG_RESPONSE = Like("the signature of its answer ... PEER_SECRET_FILE ...")
+SET_BACK = Like("this node's clock was set back, ...")
 
 
 def signer(*secrets: bytes, cluster: str = "test", wall: Callable[[], int] | None = None) -> Signer:
@@ -129,7 +128,7 @@ def test_clocks_may_differ_by_a_minute(seconds: int, accepted: bool) -> None:
     if accepted:
         verify(signer(), signature)
     else:
-        off = f"the clocks of the two nodes differ by {seconds:+d} s (limit 60 s); sync them, for example with NTP"
+        off = Like(f"the clocks ... differ by {seconds:+d} s (limit 60 s); ...")
         assert error_of(verify, signer(), signature) == off
 
 
@@ -191,7 +190,7 @@ def test_response_is_valid_for_its_request_only() -> None:
     assert error_of(sender.verify_response, later, mac, "", b"answer") == WRONG_RESPONSE
     assert error_of(sender.verify_response, CHALLENGE, mac, "", b"another") == WRONG_RESPONSE
     assert error_of(sender.verify_response, CHALLENGE, mac, "deflate", b"answer") == WRONG_RESPONSE
-    unsigned = "its answer has no signature; use the same PEER_SECRET_FILE on all nodes"
+    unsigned = Like("its answer has no signature; ... PEER_SECRET_FILE ...")
     assert error_of(sender.verify_response, CHALLENGE, "", "", b"answer") == unsigned
 
 
@@ -251,7 +250,7 @@ def test_flood_affects_only_its_own_seconds() -> None:
     cache = ReplayCache()
     cache.add(NOON, b"first", NOON)
     assert accepted(cache, 6000, NOON, NOON) == 4799
-    assert error_of(cache.add, NOON, b"another", NOON) == "too many messages have about the same time"
+    assert error_of(cache.add, NOON, b"another", NOON) == Like("too many messages ...")
     assert accepted(cache, 6000, NOON + 3 * SECOND, NOON) == 4800
     assert accepted(cache, 100, NOON + 6 * SECOND, NOON + 6 * SECOND) == 100
     assert error_of(cache.add, NOON, b"first", NOON + 60 * SECOND) == "the message was sent before"

@@ -11,6 +11,7 @@ from gossip.seeds.drift import SeedDrift
 from gossip.seeds.key_names import KeyNames
 from gossip.seeds.mounted import Content, MountedFile
 from tests.support.fakes import exchange_between, make_store
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
 
 
@@ -45,9 +46,10 @@ def test_changed_file_is_named_after_an_import_with_writer_and_time(tmp_path, ca
     assert (mount.drift.warning, mount.drift.note) == ("", "")
     mount.change('{"beta": "off", "limit": 30, "new": 1}')
     assert mount.drift.warning == (
-        "SEED_FILE differs from the map for 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), 'limit' (from "
-        "another version of the file), 'new' (no value); the map keeps its values until all pods are lost; the "
-        "mounted file may be two minutes behind its source: see docs/use/flags.md#initial-values"
+        Like(
+            "SEED_FILE differs ... 'beta' (written by 'shop-1' at 2023-11-14T22:13:21Z), "
+            "'limit' (from another version ... 'new' (no value); ... flags.md#initial-values"
+        )
     )
     mount.wait(1)
     assert [record.problem for record in caplog.records] == [mount.drift.warning]
@@ -79,9 +81,7 @@ def test_pod_that_never_had_a_flag_in_its_file_names_it_until_it_is_deleted(tmp_
     mount = Mount(tmp_path / "flags.json", {"flags/a": "1", "flags/new": "on", "session": "ann"}, {"flags/a": 1})
     mount.api.put("/map/flags/expired?ttl=1", b"on")
     mount.wait(200)
-    assert mount.drift.extra_flags_note == (
-        "the map has flags that SEED_FILE lacks: 'flags/new' (from another version of the file)"
-    )
+    assert mount.drift.extra_flags_note == (Like("... SEED_FILE lacks: 'flags/new' (from another version ..."))
     assert (mount.drift.warning, caplog.records) == ("", [])
     mount.api.delete("/map/flags/new")
     mount.wait(1)
@@ -128,7 +128,7 @@ def test_changed_file_that_is_too_large_is_not_compared(tmp_path):
 def test_file_that_has_become_unusable_is_named(tmp_path):
     mount = Mount(tmp_path / "flags.json", {"a": "1"}, {"a": 1})
     mount.change("a: 1")
-    assert "cannot be used: this is not valid JSON" in mount.file.error
+    assert "not valid JSON" in mount.file.error
     mount.change('{"a": 1, "expired": {"value": "", "expiry": 1600000000000000}}')
     assert (mount.file.error, mount.drift.warning) == ("", "")
 

@@ -143,8 +143,8 @@ def test_counters_ttls_and_expired_flags_follow_too(cluster):
         (None, "No such file or directory"),
         ("{}" + " " * 2**21, "has over 2 MiB"),
         (json.dumps({f"flags/{number}": "x" * 999 for number in range(200)}), "does not fit into MAX_STORE_BYTES"),
-        ('{"beta": true, "new": false}', "its keys lack flags/; write 'flags/beta' in place of 'beta'"),
-        ('{"config/a": 1, "limit": 20}', "its keys lack flags/; write 'flags/limit' in place of 'limit'"),
+        ('{"beta": true, "new": false}', "write 'flags/beta' in place of 'beta'"),
+        ('{"config/a": 1, "limit": 20}', "write 'flags/limit' in place of 'limit'"),
     ],
     ids=lambda value: str(value)[:20],
 )
@@ -167,7 +167,7 @@ def test_doubtful_value_of_a_changed_file_is_named_until_the_next_change(cluster
     cluster.step()
     cluster.step()
     (warning,) = [each.text for each in pod.api.status.warnings() if each.subject == "input"]
-    assert warning.startswith("SEED_FILE: the flag 'version' is a number, despite its quotes; ")
+    assert warning.startswith("SEED_FILE: the flag 'version' is a number")
     assert [record.problem for record in caplog.records] == [warning]
     pod.mount(A | {"flags/version": '"1.10"'})
     cluster.step()

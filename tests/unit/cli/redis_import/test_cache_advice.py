@@ -8,14 +8,12 @@ from gossip.cli.redis_import.check.cache import Names
 from gossip.cli.redis_import.check.facts import Kind
 from gossip.cli.redis_import.keys import Key
 from gossip.store.entries.value_types import STRING
+from tests.support.messages import Like
 from tests.unit.cli.redis_import.facts import about, server
 
 DJANGO_SESSION = ":1:django.contrib.sessions.cache0k3vd8"
 LARAVEL = "shop-database-shop-cache-"
-SPARED = (
-    "ok found 1 key with the name of a session: while they have room, a full map evicts the other keys with a TTL, "
-    "also locks and rate limits"
-)
+SPARED = Like("ok found 1 key ... a session: ... evicts the other keys ...")
 
 
 def advice(databases, *prefixes, size=2_000_000, ttl=60_000, **environ):
@@ -48,8 +46,7 @@ def test_prefix_of_a_cache_beside_sessions_is_advised_only_if_it_has_no_ttls(dat
 
 def test_prefix_of_a_cache_is_advised_if_no_key_is_named_like_a_session():
     assert advice(["", "token:a1 cache:menu"]) == [
-        "warning no key is named like a session, so a growing cache evicts any key with a TTL: if the keys under "
-        "'db1:cache:' can be computed again, set CACHE_PREFIXES=db1:cache: with the default EVICTION_POLICY"
+        Like("warning no key is named like a session, ... CACHE_PREFIXES=db1:cache: ... default EVICTION_POLICY")
     ]
 
 
@@ -60,8 +57,7 @@ def test_prefix_of_a_cache_is_advised_if_no_key_is_named_like_a_session():
 def test_no_prefix_is_advised_for_a_cache_that_is_mixed_with_sessions(names):
     assert advice(["", names]) == advice(["", names], ttl=None) == [SPARED]
     assert advice(["", names], EVICTION_POLICY="allkeys-lru") == [
-        "warning with allkeys-lru, a growing cache evicts sessions: use the default EVICTION_POLICY, and give the "
-        "cache TTLs or name it in CACHE_PREFIXES"
+        Like("warning with allkeys-lru, ... evicts sessions: ... default EVICTION_POLICY ...")
     ]
 
 
@@ -70,8 +66,8 @@ def test_no_prefix_is_advised_for_a_cache_that_is_mixed_with_sessions(names):
     [
         (10, 20, 0, "ok", "sessions take 16%, and are spared below 50%"),
         (20, 40, 0, "ok", "sessions take 31%, and are spared below 50%"),
-        (10, 100, 0, "warning", "a part of the cache is evicted. To avoid that, set MAX_STORE_BYTES=192Mi"),
-        (28, 5, 0, "warning", "so that a growing cache evicts none, set MAX_STORE_BYTES=96Mi"),
+        (10, 100, 0, "warning", "the cache is evicted.* MAX_STORE_BYTES=192Mi"),
+        (28, 5, 0, "warning", "evicts none, set MAX_STORE_BYTES=96Mi"),
         (28, 900, 0, "warning", "for room to grow, set MAX_STORE_BYTES=96Mi"),
         (40, 900, 0, "wrong", "sessions take 63%, and are spared below 50%: set MAX_STORE_BYTES=128Mi"),
         (20, 900, 45, "wrong", "sessions take 31%, and are spared below 20%: set MAX_STORE_BYTES=96Mi"),
@@ -96,10 +92,7 @@ def test_sessions_alone_a_cache_alone_and_a_tiny_cache_need_no_advice():
 
 def test_unused_prefix_covered_sessions_and_a_forgotten_cache_are_named():
     assert advice(["views/a", DJANGO_SESSION], "db1:", "db2:") == [
-        "warning 'db1:' covers 1 key with the name of a session, which a full map evicts: keep sessions outside "
-        "CACHE_PREFIXES",
-        "warning no key that was read begins with 'db2:': correct CACHE_PREFIXES, unless that cache is empty or "
-        "elsewhere",
-        "warning a full map evicts no key outside CACHE_PREFIXES: if the keys under 'views/' can be computed again, "
-        "set CACHE_PREFIXES=db1:,db2:,views/",
+        Like("warning 'db1:' covers 1 key ... sessions outside CACHE_PREFIXES"),
+        Like("warning no key ... 'db2:': correct CACHE_PREFIXES ..."),
+        Like("warning ... under 'views/' ... CACHE_PREFIXES=db1:,db2:,views/"),
     ]

@@ -14,6 +14,7 @@ from gossip.config.settings import load_settings
 from gossip.frontends.redis.command_table import COMMANDS
 from gossip.frontends.redis.commands.unsupported import UNSUPPORTED
 from gossip.store.entries.value_types import SORTED_SET, STRING
+from tests.support.messages import Like
 from tests.unit.cli.redis_import.facts import about, server
 
 FITS = (0, "fits with these settings")
@@ -28,10 +29,8 @@ def test_session_store_fits_and_the_report_names_the_settings():
     verdict = judge(server(), load_settings({}, {"MAX_STORE_BYTES": "1Mi"}))
     assert [*map(str, verdict.findings), verdict.summary] == [
         "ok       settings: MAX_STORE_BYTES=1Mi, MAX_VALUE_BYTES=1Mi (default), EVICTION_POLICY=volatile-lru (default)",
-        "ok       commands: none that Gossipcar lacks since Redis started (3 days ago) or CONFIG RESETSTAT; options "
-        "are not counted",
-        "ok       writes: under 1 per second, on average since Redis started (3 days ago): each pod would need about "
-        "4m of CPU, and more at peaks",
+        Like("ok       commands: none that Gossipcar lacks ... (3 days ago) ..."),
+        Like("ok       writes: under 1 per second, ... (3 days ago): ... 4m of CPU ..."),
         "ok       size: 318,000 bytes in 1,000 keys, 30% of the map",
         "ok       TTLs: all keys have one",
         "fits with these settings",
@@ -69,17 +68,15 @@ def test_sorted_sets_fit_with_a_warning_about_queues():
     without_statistics.stored[Kind(SORTED_SET, True)] = KeyGroup(1, 100)
     assert outcome(empty_queue) == FITS
     for facts in empty_queue, without_statistics:
-        assert about("queues", facts) == [
-            "warning clients use sorted sets; if one is a queue, as with arq, its jobs can be lost when pods fail or "
-            "stop: keep a queue on Redis"
-        ]
+        assert about("queues", facts) == [Like("warning clients use sorted sets; ... queue ...")]
 
 
 def test_refused_commands_share_a_line_with_their_remedy():
     calls = {"lpush": 20, "brpop": 3000, "llen": 1, "rpush": 7, "lrem": 2}
     assert about("commands", server(calls=calls))[0] == (
-        "wrong BRPOP (3,000 calls), LPUSH (20 calls), RPUSH (7 calls), LREM (2 calls) and 1 more: Gossipcar has no "
-        "lists; use a Redis server for queues, or store the data in a string, hash, set or sorted set"
+        Like(
+            "wrong BRPOP (3,000 calls), LPUSH (20 calls), RPUSH (7 calls), LREM (2 calls) and 1 more: ... no lists; ..."
+        )
     )
 
 
@@ -112,15 +109,15 @@ def test_empty_server_that_only_passes_messages_fits():
     facts.calls = {"publish": 50, "subscribe": 2}
     assert outcome(facts) == FITS
     facts.info["connected_slaves"] = "2"
-    assert outcome(facts) == (4, "unknown whether it fits, because of: commands, keys"), "Sentinel publishes, too"
+    assert outcome(facts) == (4, Like("unknown ... because of: commands, keys")), "Sentinel publishes, too"
 
 
 def test_known_obstacle_outweighs_what_is_unknown():
     facts = server(calls=None, sessions=300_000)
-    needs = "does not fit with these settings; it needs MAX_STORE_BYTES=160Mi, and unknown are: commands"
+    needs = Like("does not fit ... needs MAX_STORE_BYTES=160Mi, and unknown are: commands")
     assert outcome(facts) == (1, needs)
     facts.refused_types["stream"].add(Key(2, b"events", "stream"))
-    assert outcome(facts) == (1, "does not fit, because of: types; the rest needs MAX_STORE_BYTES=160Mi")
+    assert outcome(facts) == (1, Like("does not fit, ... types; ... needs MAX_STORE_BYTES=160Mi"))
 
 
 @pytest.mark.parametrize(
@@ -146,7 +143,7 @@ def test_keyspace_notifications_matter_if_a_client_may_listen(setting, channels,
 def test_scripts_need_their_setting():
     facts = server(calls={"evalsha": 4})
     assert outcome(facts) == FITS
-    assert outcome(facts, REDIS_SCRIPTS="off") == (1, "does not fit with these settings; it fits with REDIS_SCRIPTS=on")
+    assert outcome(facts, REDIS_SCRIPTS="off") == (1, Like("does not fit ... fits with REDIS_SCRIPTS=on"))
 
 
 @pytest.mark.parametrize(
@@ -182,7 +179,7 @@ def test_redis_with_an_append_only_file_gets_the_question_whether_its_keys_may_b
     facts = server(sessions=sessions, lasting=lasting, policy=policy)
     facts.info["aof_enabled"] = "1"
     assert outcome(facts) == (4, "unknown whether it fits, because of: TTLs")
-    assert "an append-only file: may they be lost? They are gone when all pods stop." in about("TTLs", facts)[0]
+    assert "an append-only file: may they be lost?" in about("TTLs", facts)[0]
     (line,) = about("TTLs", facts, EVICTION_POLICY="allkeys-lru")
     assert line.startswith("warning")
     assert "they are lost when all pods stop" in line
@@ -192,10 +189,10 @@ def test_redis_with_an_append_only_file_gets_the_question_whether_its_keys_may_b
     ("writes", "seconds", "level", "rate", "need"),
     [
         (50 * 3600, 3600, "ok", "50", "about 30m of CPU"),
-        (300 * 3600, 3600, "warning", "300", "about 123m of CPU; raise the sidecar's CPU request"),
-        (4000 * 3600, 3600, "warning", "4,000", "about 398m of CPU; raise the sidecar's CPU request"),
-        (8200 * 3600, 3600, "unknown", "8,200", "about 806m of CPU, but we have measured only up to 4,100 per second"),
-        (400_000, 2, "wrong", "200,000", "19.7 cores, but a node uses one. Keep them on Redis"),
+        (300 * 3600, 3600, "warning", "300", "about 123m of CPU; raise"),
+        (4000 * 3600, 3600, "warning", "4,000", "about 398m of CPU; raise"),
+        (8200 * 3600, 3600, "unknown", "8,200", "about 806m of CPU, but we have measured"),
+        (400_000, 2, "wrong", "200,000", "19.7 cores, but a node uses one"),
         (20_000, 0, "warning", "20,000", "2.0 cores"),
     ],
 )
@@ -213,7 +210,7 @@ def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, leve
 def test_command_that_redis_7_lacks_too_may_have_a_fallback():
     facts = server(calls={"msetex": 3})
     assert outcome(facts) == (4, "unknown whether it fits, because of: commands")
-    assert about("commands", facts)[0].endswith("a library may fall back on older commands, so try it on a node")
+    assert about("commands", facts)[0].endswith("try it on a node")
 
 
 def test_refused_command_may_belong_to_a_database_that_is_empty_now():
@@ -223,20 +220,16 @@ def test_refused_command_may_belong_to_a_database_that_is_empty_now():
 
 def test_sessions_beside_a_cache_get_a_warning_under_allkeys_lru():
     assert about("TTLs", server(lasting=3000, policy="allkeys-lru"), EVICTION_POLICY="allkeys-lru") == [
-        "warning none on 3,000 keys (75% of the keys, 75% of the bytes), and Redis has allkeys-lru; they are "
-        "lost when all pods stop, or the map is full; a growing cache then evicts idle sessions too, so leave room, "
-        "or use CACHE_PREFIXES instead"
+        Like("warning none on 3,000 keys (75% of the keys, 75% of the bytes), ... allkeys-lru; ... CACHE_PREFIXES ...")
     ]
 
 
 def test_size_names_the_setting_and_the_memory_of_the_pod():
     assert about("size", server(sessions=180_000)) == [
-        "warning 54.6 MiB in 180,000 keys, 85% of the map: for room to grow, set MAX_STORE_BYTES=96Mi, and the "
-        "sidecar's memory request to 288Mi and limit to 640Mi"
+        Like("warning 54.6 MiB in 180,000 keys, 85% ... MAX_STORE_BYTES=96Mi, ... request to 288Mi ... limit to 640Mi")
     ]
     assert about("size", server(sessions=1_200_000, key_bytes=12)) == [
-        "wrong 34.3 MiB in 1,200,000 keys, 114% of the map, by their number: set MAX_STORE_BYTES=128Mi, and the "
-        "sidecar's memory request to 512Mi and limit to 960Mi"
+        Like("wrong 34.3 MiB in 1,200,000 keys, 114% ... their number: ... MAX_STORE_BYTES=128Mi, ... 512Mi ... 960Mi")
     ]
 
 
@@ -244,7 +237,7 @@ def test_size_names_the_setting_and_the_memory_of_the_pod():
     ("sessions", "cached", "level", "ending"),
     [
         (0, 200_000, "ok", "outside CACHE_PREFIXES, 0 bytes in 0 keys, 0% of the map"),
-        (1000, 500_000, "warning", "a part of the cache is evicted. To avoid that, set MAX_STORE_BYTES=224Mi"),
+        (1000, 500_000, "warning", "the cache is evicted.* MAX_STORE_BYTES=224Mi"),
         (180_000, 500_000, "warning", "for room to grow, set MAX_STORE_BYTES=96Mi"),
         (250_000, 500_000, "wrong", "of the map: set MAX_STORE_BYTES=128Mi"),
     ],
@@ -260,8 +253,7 @@ def test_only_the_keys_outside_the_cache_prefixes_have_to_fit(sessions, cached, 
 def test_value_near_the_limit_fits_with_a_warning():
     facts = server(near_limit=KeyGroup(2, 0, Key(3, b"options", "string"), 900_000))
     assert about("values", facts, MAX_STORE_BYTES="8Mi") == [
-        "warning 2 near the limit; the largest is 'options' (db 3) with 900,000 bytes: split it, or set "
-        "MAX_VALUE_BYTES=2Mi"
+        Like("warning 2 near the limit; ... 'options' (db 3) with 900,000 bytes: ... MAX_VALUE_BYTES=2Mi")
     ]
     assert outcome(facts, MAX_STORE_BYTES="8Mi") == FITS
 

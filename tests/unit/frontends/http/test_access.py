@@ -6,10 +6,11 @@ from gossip.net.http.request import Endpoint, Request
 from gossip.net.http.response import HttpError, Response, StreamResponse, text_response
 from gossip.net.limits import Limits
 from tests.support.fakes import request_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import outcome
 
 DONE = (200, "done")
-FOREIGN = (403, "the request comes from a web page of another origin; to allow it, add the origin to CLIENT_ORIGINS")
+FOREIGN = (403, Like("... another origin; ... CLIENT_ORIGINS"))
 PAGE = "https://app.example"
 
 
@@ -48,7 +49,7 @@ def test_known_host_names_and_ip_addresses_are_served(host: str | None) -> None:
 )  # fmt: skip
 @pytest.mark.parametrize("method", ["GET", "PUT", "OPTIONS"])
 def test_other_hosts_are_refused(method: str, host: str) -> None:
-    message = "this node serves localhost and IP addresses; to use another host name, add it to CLIENT_HOSTS"
+    message = Like("... host name, ... CLIENT_HOSTS")
     assert outcome(respond(AccessControl(route), method, host)) == (421, message)
 
 

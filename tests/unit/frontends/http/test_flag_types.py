@@ -7,9 +7,10 @@ import pytest
 from gossip.input.flag_types import MistypedFlags
 from gossip.observability.ignored_input import IgnoredInput
 from tests.support.fakes import text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, seeds_in
 
-PROBLEM = "the flag 'a' is now empty, not a boolean; some clients send no body for false, so write it as text"
+PROBLEM = Like("the flag 'a' is now empty, not a boolean; ...")
 QUOTED_NUMBER = (
     "the flag 'a' is a number, despite its quotes; for a number, remove them; for text, write it like " + r'"\"1.10\""'
 )

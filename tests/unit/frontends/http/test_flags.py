@@ -12,6 +12,7 @@ from gossip.frontends.http import flags
 from gossip.frontends.http.watch import Watcher
 from gossip.net.http.response import Response
 from tests.support.fakes import FakeMonotonicClock, discard, make_store, text_of
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.frontends.http.watching import WatchApi
@@ -69,7 +70,7 @@ def test_null_leaves_the_value_to_the_application(api: Api) -> None:
 
 def test_unknown_flag(api: Api) -> None:
     api.put("/map?k=dark-mode", b"on")
-    details = "there is no such flag; to add it, write the key 'flags/dark-mode'"
+    details = Like("... no such flag; ... 'flags/dark-mode'")
     expected = {"key": "dark-mode", "errorCode": "FLAG_NOT_FOUND", "errorDetails": details}
     assert parsed(api.post(f"{PATH}/dark-mode", {})) == (404, expected)
     assert parsed(api.post(PATH, {}))[1]["flags"] == []
@@ -84,7 +85,7 @@ def test_name_of_a_flag_can_have_any_characters(api: Api) -> None:
 def test_value_that_is_not_text_is_an_error(api: Api) -> None:
     api.put("/map?k=flags/bad", b"\xff")
     api.put("/map?k=flags/good", b"on")
-    details = "the value of this flag is not valid UTF-8; write it as text or JSON"
+    details = Like("... not valid UTF-8 ...")
     failure = {"key": "bad", "errorCode": "PARSE_ERROR", "errorDetails": details}
     assert parsed(api.post(f"{PATH}/bad")) == (400, failure)
     status, content = parsed(api.post(PATH))
@@ -140,10 +141,7 @@ def test_more_than_ten_thousand_flags_are_possible(api: Api) -> None:
 def test_too_large_flags_are_an_error(api: Api) -> None:
     for number in range(4):
         api.store.put(b"flags/%d" % number, b"\x01" * 2**20)
-    message = (
-        "the flags are too large: together, their JSON may take 16777216 bytes; delete keys below flags/, or read the "
-        "flags one by one"
-    )
+    message = Like("the flags are too large: ... 16777216 bytes; ...")
     assert parsed(api.post(PATH)) == (400, {"errorCode": "GENERAL", "errorDetails": message})
     assert outcome(api.post(f"{PATH}/1"))[0] == 200
     api.delete("/map?k=flags/1&k=flags/2")

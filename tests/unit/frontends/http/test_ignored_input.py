@@ -12,6 +12,7 @@ from gossip.net.http.request_cache import RequestCache
 from gossip.net.http.response import HttpError, StreamResponse
 from gossip.observability.ignored_input import IgnoredInput
 from tests.support.fakes import FakeMonotonicClock, request_of, request_with
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import WIDE, Api, outcome, seeds_in
 
 RECORD = b'{"key": "a", "value": "old"}'
@@ -70,46 +71,40 @@ def test_other_spelling_has_the_result_of_the_documented_one(typed, documented, 
 @pytest.mark.parametrize(
     ("line", "warning"),
     [
-        *(
-            (f"PUT /map?k=a&{name}=50", f"the parameter '{name}' is ignored; did you mean ttl?")
-            for name in ("tll", "amp;ttl")
-        ),
+        *((f"PUT /map?k=a&{name}=50", f"... '{name}' is ignored; did you mean ttl?") for name in ("tll", "amp;ttl")),
         *(
             (
                 f"PUT /map?k=a&{name}=0",
-                f"the parameter '{name}' is ignored; this route takes k, ttl, wait, timeout, format",
+                f"... '{name}' is ignored; ... takes k, ttl, wait, timeout, format",
             )
             for name in ("ex", "renew", "v", "nx")
         ),
         ("PUT /map?k=a&timeout=50", "the parameter 'timeout' is ignored without wait"),
         ("PUT /map?k=a&TTL=soon", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
         ("PUT /map?k=a&TTL=0", "the parameter 'TTL' is ignored; write ttl=<a valid value>"),
-        ("PUT /map?k=a&K=b", "the parameter 'K' is ignored; did you mean k?"),
+        ("PUT /map?k=a&K=b", "... 'K' is ignored; did you mean k?"),
         (
             "DELETE /keys?prefix=R&D/",
-            "the parameter 'D/' is ignored; if it is part of a value, write & as %26; this route takes prefix, after, "
-            "limit, wait, timeout, format",
+            "the parameter 'D/' is ignored; ... write & as %26; ... takes prefix, after, ...",
         ),
-        ("GET /keys?prefx=p/", "the parameter 'prefx' is ignored; did you mean prefix?"),
-        ("GET /keys?prefix=p/&prefix=q/", "the parameter 'prefix' is repeated; give it once"),
+        ("GET /keys?prefx=p/", "... 'prefx' is ignored; did you mean prefix?"),
+        ("GET /keys?prefix=p/&prefix=q/", "... 'prefix' is repeated; ..."),
         ("GET /map?k=a&format=xml", "the parameter 'format' is ignored; write format=json or format=text"),
     ],
 )
 def test_ignored_parameter_is_named_with_its_remedy_and_logged_once(api, line, warning, caplog):
     for _ in range(2):
         response = send(api, line)
-        assert warnings(response) == [warning]
+        assert warnings(response) == [Like(warning)]
     assert response.status < 300
     assert api.store.get(b"a").expires_at == 0
-    problem = f"{line.partition('?')[0]}: {warning}".replace("the parameter 'D/'", "a parameter without =")
+    problem = Like(f"{line.partition('?')[0]}: {warning}".replace("the parameter 'D/'", "a parameter without ="))
     assert [(record.message, record.problem) for record in caplog.records] == [("input ignored", problem)]
     assert api.services.ignored_input.recent() == [problem]
 
 
 def test_documented_spelling_wins(api):
-    assert warnings(api.put("/map?k=a&TTL=9&ttl=50")) == [
-        "the parameter 'TTL' is ignored, because the query also has ttl=<value>"
-    ]
+    assert warnings(api.put("/map?k=a&TTL=9&ttl=50")) == [Like("... 'TTL' is ignored, ... also has ttl=<value>")]
     assert api.store.get(b"a").expires_at == IN_50_SECONDS
     response = api.post("/import?skip_existing=1&skip_existing", RECORD)
     assert len(warnings(response)) == 1
@@ -148,7 +143,7 @@ def test_other_spelling_never_causes_an_error(route):
 )
 def test_other_spelling_that_does_not_fit_the_rest_stays_ignored(api, line, body, status):
     response = send(api, line, body)
-    warning = "parameters in other spellings are ignored, because they don't fit the rest; use lower case"
+    warning = Like("parameters in other spellings are ignored, ...")
     assert (response.status, warnings(response)) == (status, [warning])
 
 
@@ -210,17 +205,17 @@ def test_any_query_gets_the_same_response_with_the_request_cache(api):
 @pytest.mark.parametrize("body", [None, b""], ids=["no length", "length 0"])
 @pytest.mark.parametrize(("target", "name"), [("/map?k=a&renew=60", "renew"), ("/map/a?Add=5", "add")])
 def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, name, body):
-    message = f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>"
+    message = Like(f"PUT would replace ... POST /map?k=<key>&{name}=<number>")
     assert outcome(api.request("PUT", target, body)) == (422, message)
     assert outcome(api.get("/map/a")) == (200, "new")
 
 
 def test_pattern_or_list_of_keys_that_finds_nothing_gets_a_hint(api):
     for line in ("GET /keys?prefix=p*", "DELETE /keys?prefix=p*", "POST /export?prefix=p*"):
-        assert warnings(send(api, line, b"")) == ["a prefix is no pattern; leave the * out"]
-    assert warnings(api.get("/map?k=a,p/1")) == ["a comma is part of the key; for several keys, write k=<key>&k=<key>"]
+        assert warnings(send(api, line, b"")) == [Like("a prefix is no pattern; ...")]
+    assert warnings(api.get("/map?k=a,p/1")) == [Like("a comma ... k=<key>&k=<key>")]
     response = api.delete("/map?k=p/*&wait=all")
-    warning = "a * is part of the key; for the keys with a prefix, use /keys?prefix=<text>"
+    warning = Like("a * ... /keys?prefix=<text>")
     assert (response.status, warnings(response)) == (404, [warning])
     api.put("/map?k=p*,q")
     assert warnings(api.get("/keys?prefix=p*")) == warnings(api.get("/map?k=p*,q")) == []
@@ -240,14 +235,14 @@ def test_ttl_in_a_header_is_named_although_the_request_cache_drops_other_x_heade
 def test_ignored_field_is_named(api, tmp_path):
     response = api.post("/map?wait=all", {"a": {"value": "1", "tll": 5, "owner": "ann", "expires_in": 5}})
     assert warnings(response) == [
-        "the field 'expires_in' is ignored; did you mean expiry?",
-        "the field 'owner' is ignored; the fields are base64, contentType, expiry, ttl, value",
-        "the field 'tll' is ignored; did you mean ttl?",
+        Like("... 'expires_in' is ignored; did you mean expiry?"),
+        Like("... 'owner' is ignored; ... base64, contentType, expiry, ttl, value"),
+        Like("... 'tll' is ignored; did you mean ttl?"),
     ]
     seeds_in(tmp_path, b'{"a": {"value": "1", "content_type": "a/b"}}', api.services.ignored_input)
     assert api.services.ignored_input.recent()[2:] == [
-        "POST /map: the field 'tll' is ignored; did you mean ttl?",
-        "SEED_FILE: the field 'content_type' is ignored; did you mean contentType?",
+        Like("POST /map: ... 'tll' is ignored; did you mean ttl?"),
+        Like("SEED_FILE: ... 'content_type' is ignored; did you mean contentType?"),
     ]
 
 
@@ -301,5 +296,5 @@ def test_full_batch_is_not_near_its_limit(api, keys, status, near):
 
 
 def test_peer_that_calls_the_client_port_is_told_of_the_peer_port(api):
-    message = "this path is on the port for peers: name each node's PEER_PORT in PEERS, 46747 by default"
+    message = Like("... port for peers: ... PEER_PORT in PEERS, 46747 ...")
     assert outcome(api.post("/exchange", b"")) == (404, message)

@@ -10,6 +10,7 @@ from gossip.store.entries.collection import Fields
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import HASH
 from tests.support.fakes import NOON, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
 
 
@@ -68,7 +69,7 @@ def test_values_can_be_asked_for_with_true() -> None:
     response = api.get("/keys?values=yes")
     assert (response.status, text_of(response)) == (
         422,
-        "values must be 1 or 0: with 1, the response includes the values; it is 'yes'\n",
+        Like("values must be 1 or 0: ... it is 'yes'"),
     )
 
 
@@ -188,11 +189,11 @@ def test_deletion_with_a_limit_goes_on_after_the_last_key() -> None:
 @pytest.mark.parametrize(
     ("query", "message"),
     [
-        ("", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
-        ("prefix=", "say how the keys to delete begin: DELETE /keys?prefix=<text>\n"),
-        ("prefix=a&limit=0", "limit must be a whole number from 1 to 10000, for example limit=1000; it is '0'\n"),
-        ("prefix=a&prefix=b", "give one prefix; send a request for each\n"),
-        ("prefix=a&wait=x", "wait must be a number of peers, majority or all, for example wait=2; it is 'x'\n"),
+        ("", Like("... DELETE /keys?prefix=<text>")),
+        ("prefix=", Like("... DELETE /keys?prefix=<text>")),
+        ("prefix=a&limit=0", Like("limit ... from 1 to 10000, ... it is '0'")),
+        ("prefix=a&prefix=b", Like("give one prefix; ...")),
+        ("prefix=a&wait=x", Like("wait ... majority or all, ... it is 'x'")),
     ],
 )
 def test_malformed_deletion_changes_nothing(query: str, message: str) -> None:

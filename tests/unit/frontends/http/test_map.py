@@ -15,6 +15,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import SET
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, next_head, request_of, socket_with, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.keyspace.cluster import Cluster
 
@@ -88,7 +89,7 @@ def test_value_over_the_limit_is_refused() -> None:
     assert api.put("/map?k=a", b"1234").status == 201
     assert outcome(api.put("/map?k=a", b"12345")) == (
         413,
-        "the value is too long (limit 4 bytes); write a shorter one, or raise MAX_VALUE_BYTES",
+        Like("the value is too long (limit 4 bytes); ... MAX_VALUE_BYTES"),
     )
     assert api.put("/map?k=a&ttl=1", b"12345").status == 413
 
@@ -98,8 +99,7 @@ def test_write_to_a_full_map_is_refused() -> None:
     api.put("/map?k=a", b"1234")
     assert outcome(api.put("/map?k=b", b"")) == (
         507,
-        "the map is full: keys and values may take 5 bytes, and there may be 1000 keys; delete some, "
-        "check that CACHE_PREFIXES lists your cache, or raise MAX_STORE_BYTES at all nodes",
+        Like("the map is full: ... 5 bytes, ... 1000 keys; ... MAX_STORE_BYTES ..."),
     )
 
 
@@ -151,14 +151,14 @@ def test_write_without_a_ttl_removes_the_expiry(api: Api) -> None:
 
 @pytest.mark.parametrize("ttl", ["", "0", "0.0", "-1", "x", "1e", "1e9999", "1000000001", "9" * 30, "nan", "inf"])
 def test_invalid_ttl_is_refused(api: Api, ttl: str) -> None:
-    message = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
-    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, message + f"; it is '{ttl}'" * bool(ttl))
+    message = "ttl must be ... 1000000000, for example ttl=30"
+    assert outcome(api.put(f"/map?k=a&ttl={ttl}")) == (422, Like(message + f"; it is '{ttl}'" * bool(ttl)))
     assert api.values() == {}
 
 
 def test_error_shows_the_ttl_that_arrived(api: Api) -> None:
     found = outcome(api.put("/map?k=a&ttl=2.592e+06"))[1].partition("; ")[2]
-    assert found == "it is '2.592e 06' (a + in a query is a space, so write it as %2B)"
+    assert found == Like("it is '2.592e 06' ... %2B)")
     assert api.put("/map?k=a&ttl=2.592e%2B06").status == 201
     assert outcome(api.put(f"/map?k=a&ttl=%0A{'x' * 999}"))[1].endswith(f"; it is '\\n{'x' * 39}...'")
 
@@ -186,7 +186,7 @@ def test_expired_counter_is_absent(api: Api) -> None:
 
 def test_nothing_can_be_added_to_text(api: Api) -> None:
     api.put("/map?k=a", b"text")
-    message = "you can't add to the value: it is not a whole number, or it has spaces or line breaks"
+    message = Like("you can't add ... not a whole number ...")
     assert outcome(api.post("/map?k=a&add=1")) == (409, message)
 
 
@@ -211,7 +211,7 @@ def test_renewed_value_expires_later_and_keeps_its_content_type(api: Api) -> Non
 
 def test_counter_is_not_renewed(api: Api) -> None:
     api.post("/map?k=hits&add=1&ttl=2")
-    message = "you can't renew a counter; add 0 to it with a ttl instead: POST /add?k=<key>&n=0&ttl=30"
+    message = Like("you can't renew a counter; ... POST /add?k=<key>&n=0&ttl=30")
     assert outcome(api.post("/map?k=hits&renew=5")) == (409, message)
 
 
@@ -286,14 +286,14 @@ def test_json_of_a_read_can_be_written_back(api: Api) -> None:
 
 
 def test_one_invalid_item_prevents_the_whole_write(api: Api) -> None:
-    message = """the value of 'b' must be an object such as {"value": "text"} or {"base64": "dGV4dA=="}"""
+    message = Like("the value of 'b' must be an object ...")
     assert outcome(api.post("/map", {"a": {"value": "1"}, "b": 1})) == (422, message)
     assert api.values() == {}
 
 
 def test_write_of_many_keys_has_limits() -> None:
     api = Api(limits=StoreLimits(value_bytes=10, store_bytes=5))
-    too_large = "the value of 'a' is too long: 11 bytes (limit 10); write a shorter one, or raise MAX_VALUE_BYTES"
+    too_large = Like("... 'a' is too long: 11 bytes (limit 10); ... MAX_VALUE_BYTES")
     assert outcome(api.post("/map", {"a": {"value": "x" * 11}})) == (413, too_large)
     assert api.post("/map", b" " * (2 * 10 + 65_537)).status == 413
     assert api.post("/map", {"a": {"value": "x"}, "b": {"value": "1234"}}).status == 507

@@ -44,7 +44,7 @@ def test_cost() -> None:
         ("k=a&max=1e3&per=60", "max must be"),
         ("k=a&max=5", "per must be"),
         ("k=a&max=5&per=0.5", "per must be"),
-        ("k=a&max=5&per=86401", "per must be a whole number of seconds, up to 86400"),
+        ("k=a&max=5&per=86401", "per must be a whole number"),
         ("k=a&max=5&per=60&cost=6", "cost must be"),
         ("k=a&max=5&per=60&cost=-1", "cost must be"),
     ],

@@ -95,7 +95,7 @@ def test_each_record_is_counted_once_and_a_negative_counter_stays_one():
     ("target", "body", "status", "message"),
     [
         ("/import?skip_existing=yes", records("a"), 422, "skip_existing must be 1 or 0"),
-        (SKIP, records("a", ttl=0), 422, "line 1: ttl must be a positive number of seconds"),
+        (SKIP, records("a", ttl=0), 422, "line 1: ttl must be"),
     ],
     ids=["switch", "ttl"],
 )

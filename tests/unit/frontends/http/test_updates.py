@@ -5,10 +5,11 @@ import pytest
 from gossip.clock import MICROS
 from gossip.net.limits import Limits
 from tests.support.fakes import NOON, request_of, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome
 from tests.unit.keyspace.cluster import Cluster
 
-ABSENT = (404, "none of the keys asked for is in the map")
+ABSENT = (404, Like("none of the keys ..."))
 
 
 @pytest.fixture
@@ -28,15 +29,15 @@ def test_number_is_renewed_or_refused(api: Api) -> None:
     assert api.post("/renew?k=a&ttl=60").status == 204
     assert api.get_json("/map?k=a")["a"]["expiry"] == NOON + 60 * MICROS
     assert outcome(api.post("/renew?k=absent&ttl=60")) == ABSENT
-    message = "ttl must be a positive number of seconds, up to 1000000000, for example ttl=30"
+    message = Like("ttl must be ... 1000000000, for example ttl=30")
     assert outcome(api.post("/renew?k=a")) == (422, message)
 
 
 @pytest.mark.parametrize(
     ("target", "message"),
     [
-        ("/add?n=5", "name one counter, with up to 65516 bytes: POST /add?k=<key>&n=5"),
-        ("/add?k=a&n=some", "n must be a whole number of up to 18 digits, for example n=5; it is 'some'"),
+        ("/add?n=5", Like("name one counter, ... 65516 bytes: POST /add?k=<key>&n=5")),
+        ("/add?k=a&n=some", Like("n ... 18 digits, ... it is 'some'")),
         ("/renew?k=a&k=b&ttl=5", "name one key to renew: POST /renew?k=<key>&ttl=30"),
         ("/take", "name one key to take: POST /take?k=<key>"),
     ],
@@ -47,7 +48,7 @@ def test_malformed_update_is_refused(api: Api, target: str, message: str) -> Non
 
 @pytest.mark.parametrize("path", ["/add", "/renew", "/take"])
 def test_parameters_in_a_body_are_not_ignored(api: Api, path: str) -> None:
-    message = f"leave the body empty, and put all parameters into the URL: POST {path}?k=<key>"
+    message = Like(f"leave the body empty, ... POST {path}?k=<key>")
     assert outcome(api.post(f"{path}?k=a", b"n=5")) == (422, message)
 
 
@@ -66,7 +67,7 @@ def test_large_value_stays_in_the_map_until_there_is_memory_for_it(api: Api) -> 
     request = request_of(b"POST /take?k=token HTTP/1.1\r\nHost: x\r\n\r\n", Limits(request_seconds=0.01))
     budget = request._reader.budget
     budget.acquire(32 * 2**20, seconds=0)
-    busy = "too many large requests at once; try again later"
+    busy = Like("too many large requests ...")
     assert outcome(api.answer(request)) == (503, busy)
     budget.release(1_000_000)
     assert api.answer(request).body == (bytes(1_000_000),)

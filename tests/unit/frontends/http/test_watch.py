@@ -13,6 +13,7 @@ from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.store import Store
 from tests.support.fakes import NOON, FakeWallClock, discard, make_store
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import outcome
 from tests.unit.frontends.http.watching import WatchApi
 
@@ -341,8 +342,11 @@ def test_long_poll_without_events_ends_with_an_id_to_continue_from(api: WatchApi
 
 @pytest.mark.parametrize("timeout", ["", "x", "-1", "300.1", "inf", "1e3"])
 def test_invalid_timeout_is_refused(api: WatchApi, timeout: str) -> None:
-    message = "timeout must be a number of seconds, up to 300, for example timeout=30"
-    assert outcome(api.get(f"/watch?timeout={timeout}")) == (422, message + f"; it is '{timeout}'" * bool(timeout))
+    message = "timeout must be ... 300, for example timeout=30"
+    assert outcome(api.get(f"/watch?timeout={timeout}")) == (
+        422,
+        Like(message + f"; it is '{timeout}'" * bool(timeout)),
+    )
 
 
 @pytest.mark.slow

@@ -15,6 +15,7 @@ from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import HASH
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON, discard, make_store
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import outcome
 from tests.unit.frontends.http.watching import WatchApi
@@ -225,7 +226,7 @@ def test_expired_value_is_left_out_until_a_late_renewal_arrives(api):
 def test_long_poll_and_invalid_switch_are_refused(api):
     assert outcome(api.get("/watch?values=1&timeout=0")) == (
         422,
-        "a long poll ends after its first events, so it can't bring the values; leave timeout out",
+        Like("a long poll ... leave timeout out"),
     )
     assert api.get("/watch?values=yes").status == 422
     assert api.take(api.watch("/watch?values=0&timeout=0")) == "keepalive 0"

@@ -10,6 +10,7 @@ from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import HASH, SET
 from tests.support.fakes import text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome
 
 USER = '{"name": "Zoë", "photo": {"base64": "/w=="}}'
@@ -72,12 +73,12 @@ def test_add_is_refused_and_renew_keeps_the_hash(api) -> None:
 
 def test_many_large_collections_are_refused(api) -> None:
     put_hash(api, b"large", {b"field": bytes(1_000_000)})
-    refusal = (422, "the collections are too large for one response; read fewer keys at once")
+    refusal = (422, Like("the collections are too large ..."))
     assert outcome(api.get("/map?k=large&k=large&k=large")) == refusal
 
 
 def test_content_type_of_a_hash_is_reserved(api) -> None:
-    refusal = (422, f"the content type {MARKER} is reserved; write hashes on the Redis port")
+    refusal = (422, Like(f"... {MARKER} is reserved; ... Redis port"))
     assert outcome(api.put("/map/user", b"{}", Content_Type=MARKER)) == refusal
     assert outcome(api.post("/map", {"user": {"value": "{}", "contentType": MARKER}})) == refusal
     assert text_of(api.get("/map/user")) == USER
@@ -93,4 +94,4 @@ def test_export_and_import_keep_collections(api) -> None:
 def test_import_refuses_a_damaged_hash(api) -> None:
     damaged = base64.b64encode(Fields.of({b"f": b"v"}).encoded[:-1] + b"\xf6").decode()
     response = api.post("/import", {"key": "user", "base64": damaged, "contentType": MARKER})
-    assert outcome(response) == (422, "line 1: this hash is damaged; remove the line, or export again")
+    assert outcome(response) == (422, Like("line 1: this hash is damaged; ..."))

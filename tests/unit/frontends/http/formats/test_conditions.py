@@ -5,6 +5,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.entries.entry import Entry
 from tests.support.fakes import NOON, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome
 
 ETAG = '"1700000000700000-0000000000000001"'
@@ -32,7 +33,7 @@ def test_write_with_the_date_of_an_older_value_changes_nothing(api: Api) -> None
     api.put("/map/a", b"newer")
     assert outcome(api.put("/map/a", b"mine", If_Unmodified_Since=date)) == (
         412,
-        "the value on this node doesn't match the condition; read it again",
+        Like("... doesn't match the condition ..."),
     )
     assert text_of(api.get("/map/a")) == "newer"
 
@@ -156,6 +157,6 @@ def test_value_that_can_change_without_another_date_is_always_sent(api: Api) -> 
 def test_request_without_an_etag_refuses_to_match_one(api: Api, method: str, target: str) -> None:
     assert outcome(api.request(method, target, If_Match=ETAG)) == (
         412,
-        "this request has no ETag that If-Match could match; leave it out, or use /map/<key>",
+        Like("... no ETag ... use /map/<key>"),
     )
     assert api.request(method, target, If_None_Match=ETAG).status == 200

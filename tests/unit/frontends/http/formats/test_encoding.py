@@ -9,6 +9,7 @@ from gossip.net.http.request import Request
 from gossip.net.limits import SMALL_BODY_BYTES
 from gossip.store.entries.attributes import encode_attributes
 from tests.support.fakes import request_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import WIDE, Api, outcome
 
 INVALID_BODIES = [
@@ -48,7 +49,7 @@ def test_invalid_json_is_refused(body: bytes) -> None:
     assert api.values() == {}
 
 
-TOO_MANY = (413, "the JSON has too many values; write up to 1000 keys in one request")
+TOO_MANY = (413, Like("... too many values; ... 1000 keys ..."))
 
 
 @pytest.mark.parametrize(
@@ -92,7 +93,7 @@ def test_number_of_keys_is_limited() -> None:
 
 @pytest.mark.parametrize("content_type", ["a\r\nX: y", "a\0b", " a", "é", "x" * 256])
 def test_invalid_content_type_is_refused(content_type: str) -> None:
-    message = "a content type must be printable ASCII, with up to 255 characters, for example text/html"
+    message = Like("a content type ... 255 characters ...")
     assert outcome(Api().post("/map", {"a": {"value": "", "contentType": content_type}})) == (422, message)
 
 

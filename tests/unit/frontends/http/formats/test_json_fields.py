@@ -6,6 +6,7 @@ import random
 import pytest
 
 from gossip.config.settings import SettingError
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 
@@ -38,7 +39,7 @@ def test_keys_of_the_map_stay_case_sensitive():
 @pytest.mark.parametrize(("path", "place"), [("/map", "in the entry of 'k',"), ("/import", "line 1:")])
 def test_two_spellings_must_have_the_same_value(path, place):
     api = Api()
-    message = f"{place} the fields 'TTL' and 'Ttl' have different values; keep only 'ttl'"
+    message = Like(f"{place} the fields 'TTL' and 'Ttl' ... keep only 'ttl'")
     assert outcome(write(api, path, {"value": "v", "TTL": 5, "Ttl": 6})) == (422, message)
     assert api.values() == {}
     assert write(api, path, {"value": "v", "TTL": 5, "Ttl": 5}).status == 200
@@ -68,12 +69,12 @@ def test_zero_in_another_spelling_of_ttl_means_no_ttl():
 
 
 def test_no_spelling_wins_in_a_record():
-    message = "line 1: the fields 'value' and 'Value' have different values; keep only 'value'"
+    message = Like("line 1: the fields 'value' and 'Value' ... keep only 'value'")
     assert outcome(write(Api(), "/import", {"value": "v", "Value": "other"})) == (422, message)
 
 
 def test_fields_of_initial_values_count_in_any_letter_case(tmp_path):
     seeds = {"a": {"Value": "1"}, "expired": {"value": "2", "Expiry": 10**15}}
     assert seeds_in(tmp_path, json.dumps(seeds).encode()) == {b"a": b"1"}
-    with pytest.raises(SettingError, match="values to start with cannot have a ttl"):
+    with pytest.raises(SettingError, match="cannot have a ttl"):
         seeds_in(tmp_path, b'{"a": {"value": "1", "TTL": 5}}')

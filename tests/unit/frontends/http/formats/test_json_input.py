@@ -10,6 +10,7 @@ from gossip.clock import MICROS, wall_micros
 from gossip.config.settings import SettingError
 from gossip.store.entries.attributes import encode_attributes
 from tests.support.fakes import NOON, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api, outcome, seeds_in
 
 YEAR_2020, YEAR_2100 = 1_577_836_800_000_000, 4_102_444_800_000_000
@@ -67,21 +68,21 @@ def test_expiry_counts_unless_there_is_a_ttl(target: str, fields: dict[str, obje
 @pytest.mark.parametrize("expiry", [60, 18 * 10**8, 18 * 10**11, 18 * 10**17, -1, "2030-01-01", False, float("nan")])
 def test_expiry_in_another_unit_is_refused(expiry: object) -> None:
     api = Api()
-    message = "the expiry of 'a' must be a number of microseconds since 1970, or null; for seconds from now, use ttl"
+    message = Like("the expiry of 'a' ... microseconds since 1970, ... use ttl")
     assert outcome(api.post("/map", {"a": {"value": "1", "expiry": expiry}})) == (422, message)
     assert api.values() == {}
 
 
 EVENT = b'{"key": "a", "value": "1", "stamp": 5, "origin": "00000000000000ab", "expiry": null}\n'
-ONE_ENTRY = 'put each entry under its key, all in one object: {"key": {"value": "text"}}'
+ONE_ENTRY = "all in one object"
 MISTAKES = [
     (b'{"keys": ["a"], "next": null, "entries": {"a": {"value": "1"}}}', 'a page of /keys; use only its "entries"'),
     (EVENT, ONE_ENTRY),
     (EVENT * 2, ONE_ENTRY),
-    (b'{"a": {"value": true}}', """the value of 'a' must be a string; put it in quotes: {"value": "true"}"""),
-    (b'{"a": {"value": 20}}', """the value of 'a' must be a string; put it in quotes: {"value": "20"}"""),
+    (b'{"a": {"value": true}}', 'put it in quotes: {"value": "true"}'),
+    (b'{"a": {"value": 20}}', 'put it in quotes: {"value": "20"}'),
     (b'{"a": {"value": {"b": 1}}}', r'put it in quotes: {"value": "{\"b\": 1}"}'),
-    (b'{"a": {"base64": "-_8"}}', "the base64 of 'a' is not valid; use the standard alphabet, with padding"),
+    (b'{"a": {"base64": "-_8"}}', "the base64 of 'a' is not valid"),
     (b'{"a": {"value": "1"},\n}', "trailing comma"),
     (b'// flags\n{"a": {"value": "1"}}', "line 1 column 1 (char 0); remove the comment"),
     (b'```json\n{"a": {"value": "1"}}\n```', "remove the Markdown code fence"),

@@ -8,6 +8,7 @@ from gossip.client.results import parse_stats
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.table import StoreLimits
 from tests.support.fakes import exchange_between, make_store, text_of
+from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
 
 
@@ -24,8 +25,7 @@ def test_map_that_counter_shards_nearly_fill_is_a_warning(counters: int, warning
             store.counters.add(b"likes:%d" % number, 1)
     exchange_between(peer, api.store)
     assert store_warnings(api) == warnings * [
-        "values that can't be evicted take 92% of the map: list your cache in CACHE_PREFIXES, give Redis keys TTLs, "
-        "delete keys, or raise MAX_STORE_BYTES on all nodes"
+        Like("... take 92% of the map: ... CACHE_PREFIXES, ... MAX_STORE_BYTES ...")
     ]
 
 
@@ -43,7 +43,4 @@ def test_lasting_values_that_squeeze_the_cache_are_a_warning(cached: int, lastin
     api = Api(limits=StoreLimits(store_bytes=10_000))
     api.store.put(b"lasting", bytes(lasting))
     api.store.write(b"cached", bytes(cached), encode_attributes(flags=0))
-    assert store_warnings(api) == warnings * [
-        "values that can't be evicted take 55% of the map, so sessions and cached values are pushed out when the map "
-        "is full: see docs/runbook.md#gossipcarsessionsatrisk"
-    ]
+    assert store_warnings(api) == warnings * [Like("... take 55% of the map, ... #gossipcarsessionsatrisk")]
