@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 
 from gossip.cli.file_lines import MAX_LINE_CHARACTERS, Input, read_lines
 from gossip.cli.file_lines import DamagedFile as DamagedFile
-from gossip.input.export_frame import FORMAT, VERSION
+from gossip.parsing.export_frame import FORMAT, VERSION
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.parsing.text import codec_of
 
-FORMS = "import takes a file that `export` wrote (also in gzip), a seed file, or the URL of a Redis server"
+FORMS = "import takes a file that `export` wrote (also in gzip), a seed file or folder, or the URL of a Redis server"
 
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
 

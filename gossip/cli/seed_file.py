@@ -7,7 +7,7 @@ from argparse import ArgumentTypeError
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.cli.export_file import Batch, DamagedFile, in_batches
+from gossip.cli.export_file import FORMS, Batch, DamagedFile, in_batches
 from gossip.parsing.units import to_bytes
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def read_seed_file(source: SeedSource, settings: Settings, warn: Callable[[str],
     try:
         file = read_seeds(source.content, settings)
     except InvalidInput as error:
-        raise DamagedFile(f"{source.refusal}: {error}") from None
+        raise DamagedFile(f"{source.refusal}: {error}; {FORMS}") from None
     for problem in file.problems:
         warn(problem)
     return file.items, Form(file.items, settings.seed_prefix, file.is_folder)

@@ -11,7 +11,6 @@ from itertools import islice
 from typing import Any
 
 from gossip.input.errors import InvalidInput
-from gossip.input.export_frame import is_frame
 from gossip.input.flag_types import explain_quoted_number
 from gossip.input.json_errors import TOO_DEEP
 from gossip.input.json_input import (
@@ -24,6 +23,7 @@ from gossip.input.json_input import (
 from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item
 from gossip.observability.ignored_input import MAX_WARNINGS, shown
+from gossip.parsing.export_frame import is_frame
 
 _OBJECT_FORM = r'an object as a string: "{\"a\": 1}"'
 

@@ -286,7 +286,7 @@ def test_import_check_and_node_explain_a_text_in_the_same_words(text, cause, imp
     imported = import_file(text)[2].removesuffix(" (nothing was imported)\n")
     (of_node,) = [line for line in doctor("--seed-file=FILE").about("settings") if line.startswith("wrong")]
     reason = of_node.partition("cannot be used: ")[2]
-    assert (cause in reason, imported.endswith(f"as a seed file: {reason}"), check()[2]) == (
+    assert (cause in reason, f"as a seed file: {reason}; import takes" in imported, check()[2]) == (
         True,
         True,
         f"{imported}\n",

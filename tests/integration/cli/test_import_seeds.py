@@ -122,7 +122,7 @@ def test_other_file_changes_nothing_and_gets_the_forms_that_import_takes(client,
 
 def test_forms_that_the_error_for_a_nested_file_shows_are_imported(client, import_file):
     status, _, advice = import_file('{\n  "flags": {"a": {"state": "ENABLED"}}\n}')
-    flat, text = re.search(r"such as (.*), and .* string: (.*) \(nothing", advice).groups()
+    flat, text = re.search(r"such as (.*), and .* string: (.*); import takes", advice).groups()
     assert [status, import_file(flat)[0], import_file(f'{{"d": {text}}}')[0]] == [4, 0, 0]
     assert values(client) == {"d": b'{"a": 1}', "flags/a": b"off", "flags/b": b"true", "flags/c": b"20"}
 

@@ -93,10 +93,7 @@ def test_wait_timeout_without_wait_advises_wait(client, caplog, monkeypatch):
     client.put("a", "1", wait="all", wait_timeout=2)
     assert caplog.messages == []
     client.put("a", "1", wait_timeout=2)
-    assert caplog.messages == [
-        "Gossipcar warns: the parameter 'wait_timeout' is ignored without wait; add wait, or use ttl if the value "
-        "should expire"
-    ]
+    assert caplog.messages == ["Gossipcar warns: the parameter 'wait_timeout' is ignored without wait"]
 
 
 def test_other_types_that_work_are_accepted(caller):
