@@ -66,7 +66,7 @@ def without_env_syntax(key: bytes, value: bytes) -> bytes:
     if not match or match["word"] == value.strip():
         return value
     if _is_boolean(match["word"]):
-        return match["word"].lower()  # a node of 0.15 serves only this spelling as a boolean
+        return match["word"].lower()  # as 0.16 stores it: a seed folder must give all nodes the same values
     return match["word"] if _is_number(match["word"]) and not match["quote"] else value
 
 

@@ -165,7 +165,7 @@ def test_answer_keeps_its_released_status_and_code(name, status, code):
 @pytest.mark.parametrize(
     ("answer", "pattern"),
     [
-        (lambda: Api().post("/map?k=a&add=x"), "add must be .*for example add="),
+        (lambda: Api().post("/add?k=a&n=x"), "n must be .*for example n="),
         (lambda: Api().put("/map/a", If_Match='W/"1-1"'), "If-Match has an ETag "),
         (lambda: Api().put("/map/a?timeout=1"), "299 - \"the parameter 'timeout'"),
     ],

@@ -8,7 +8,7 @@ import requests
 from tests.support.authority import Authority
 from tests.support.cluster import cluster, peers_flag
 from tests.support.gate import Gate
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.releases import PREVIOUS_RELEASE, check_out
@@ -43,7 +43,9 @@ def test_only_a_pod_of_the_same_deployment_waits(version, old_pods, uses_tls, tm
                 wait_until(lambda: renamed.is_ready() or "under another name" in renamed.log)
                 assert not renamed.is_ready()
                 assert renamed.stats()["notReadyBecause"] in [
-                    Mentions("CLUSTER_NAME is 'new'", f"127.0.0.1:{pod.peer_port} ", "Deployment shop", "=strict)")
+                    Like(
+                        f"... CLUSTER_NAME is 'new' ... 127.0.0.1:{pod.peer_port} ... Deployment shop ... =strict) ..."
+                    )
                     for pod in old
                 ]
         with start("shop-6b7c8d9f4-q7w8z", old[0].stats()["cluster"], old) as restored:

@@ -7,7 +7,7 @@ import requests
 
 from tests.support.authority import Authority
 from tests.support.deployment import Deployment
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
 from tests.support.releases import PREVIOUS_RELEASE, check_out
@@ -103,5 +103,10 @@ def test_rollout_that_skips_both_steps_stalls_and_says_so(configuration, steps, 
     with Deployment(*first, root=root) as deployment:
         deployment.reconfigure(*flags)
         new = deployment.start_further_node()
-        wait_until(lambda: new.log == Mentions(f"refuses this node: {cause}; ", f"{ADVICE}) (BOOTSTRAP_POLICY=strict)"))
+        wait_until(
+            lambda: (
+                Like(f"... refuses this node: {cause}; ... {ADVICE}) (BOOTSTRAP_POLICY=strict) ...")
+                in new.log.splitlines()
+            )
+        )
         assert new.stats()["stalled"] == "yes"

@@ -18,9 +18,8 @@ from gossip.frontends.http.formats.encoding import (
 )
 from gossip.frontends.http.formats.negotiation import asks_for_json, wants_json
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
-from gossip.frontends.http.parameters import OLD_ADD, OLD_RENEW, TTL
+from gossip.frontends.http.parameters import TTL
 from gossip.frontends.http.services import ApiServices
-from gossip.frontends.http.updates import add, renew
 from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, input_error, parse_attributes
 from gossip.input.errors import InvalidInput
 from gossip.input.flag_types import explain_emptied
@@ -176,22 +175,15 @@ def delete_keys(services: ApiServices, request: Request) -> Response:
 
 
 def write_many(services: ApiServices, request: Request) -> Response:
-    """Handles `POST /map`: adds to a counter, renews a value's TTL, or atomically stores the entries of a JSON
-    object.
-    """
+    """Handles `POST /map`: atomically stores the entries of a JSON object."""
     keys, parameters = parse_query(request.head.query)
-    if OLD_ADD.name in parameters:
-        return add(services, request, OLD_ADD)
-    if OLD_RENEW.name in parameters:
-        return renew(services, request, OLD_RENEW)
-    condition = write_condition(request.head.headers)
-    write = Write(services, parameters, OVERWRITE, condition)
+    _refuse_update(parameters)
     if keys:
         raise HttpError(
-            422,
-            "to write a value, use PUT (curl -X PUT); with POST, say what to do with the key: add=5 or renew=30; "
-            "to write many values, leave out k and send a JSON object",
+            422, "to write a value, use PUT (curl -X PUT); to write many values, leave out k and send a JSON object"
         )
+    condition = write_condition(request.head.headers)
+    write = Write(services, parameters, OVERWRITE, condition)
     finish, problems = _store_items(services, request, write, parameters, condition)
     return with_warnings(problems, finish())
 
@@ -304,10 +296,9 @@ def _write(
 
 
 def _refuse_update(parameters: Mapping[str, str]) -> None:
-    """Raises HttpError 422 if a PUT without a body has `add` or `renew`: its client meant `POST /map`."""
-    for name in map(str.lower, parameters):
-        if name in (OLD_ADD.name, OLD_RENEW.name):
-            raise HttpError(422, f"PUT would replace the value by an empty one; use POST /map?k=<key>&{name}=<number>")
+    """Raises HttpError 422 for the parameter `add` or `renew`, whose sender doesn't mean to replace a value."""
+    if not {"add", "renew"}.isdisjoint(map(str.lower, parameters)):
+        raise HttpError(422, "use POST /add?k=<key>&n=5 to add to a counter, or POST /renew?k=<key>&ttl=30 to renew")
 
 
 def _delete(services: ApiServices, request: Request, keys: Sequence[bytes], parameters: Mapping[str, str]) -> Response:

@@ -56,8 +56,7 @@ def _parameter(name: str, schema: Spec, description: str, place: str, required: 
 
 
 def _in_query(parameter: Parameter) -> Spec:
-    spec = _parameter(parameter.name, parameter.schema, parameter.description, "query", parameter.required)
-    return {**spec, "deprecated": True} if parameter.deprecated else spec
+    return _parameter(parameter.name, parameter.schema, parameter.description, "query", parameter.required)
 
 
 def _header(schema: Spec, required: bool = True) -> Spec:
@@ -176,11 +175,9 @@ def _delete(query: Query, in_path: bool) -> Spec:
 
 
 def _write_many(query: Query) -> Spec:
-    done, errors = {200: "the number of keys written"}, (404, 409, *_BODY_ERRORS)
+    done, errors = {200: "the number of keys written"}, (409, *_BODY_ERRORS)
     content = {JSON: _ref("Written")}
-    # The 204 is not declared, because generated clients would then change the type of this result.
-    summary = "Write many values, all or none; with `renew`, renew one and return 204"
-    spec = _write("writeMany", summary, query, done, *errors, content=content)
+    spec = _write("writeMany", "Write many values, all or none", query, done, *errors, content=content)
     return {**spec, "requestBody": {"content": {JSON: {"schema": {**_by_key(_ref("Item")), "minProperties": 1}}}}}
 
 

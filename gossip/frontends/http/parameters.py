@@ -39,7 +39,6 @@ class Parameter:
     must_be: str = ""
     """Ends the error for an invalid value, after "<name> must be"."""
     required: bool = False
-    deprecated: bool = False
     needs: str = ""
     """The parameter without which this one has no effect."""
 
@@ -154,7 +153,6 @@ SECONDS_TO_LIVE: Spec = {
 }
 _CHANNEL: Spec = {"type": "string", "minLength": 1, "maxLength": MAX_CHANNEL_BYTES // 4}
 """`maxLength` counts characters, and a character takes up to four bytes in UTF-8."""
-_AMOUNT: Spec = {"type": "integer", "minimum": 1 - 10**18, "maximum": 10**18 - 1}
 _PAGE_SIZE: Spec = {"type": "integer", "minimum": 1, "maximum": _MAX_LIMIT}
 _LARGE_COUNT: Spec = {**COUNT, "maximum": 10**15 - 1}
 """Up to 15 digits, the most that the IETF draft's RateLimit headers allow."""
@@ -169,8 +167,12 @@ FORMAT = Parameter(
 """Each route has this parameter."""
 ONE_KEY = Parameter("k", KEY, "the key", required=True)
 KEYS = Parameter("k", {**array(KEY), "minItems": 1}, "keys", required=True)
-_VALID_TTL = f"a positive number of seconds, up to {MAX_TTL_SECONDS}"
-TTL = Seconds("ttl", SECONDS_TO_LIVE, SECONDS_TO_LIVE["description"], f"{_VALID_TTL}, for example ttl=30")
+TTL = Seconds(
+    "ttl",
+    SECONDS_TO_LIVE,
+    SECONDS_TO_LIVE["description"],
+    must_be=f"a positive number of seconds, up to {MAX_TTL_SECONDS}, for example ttl=30",
+)
 PREFIX = Parameter("prefix", STRING, "only keys that begin with this text")
 AFTER = Parameter("after", STRING, "only keys after this one")
 WAIT = PeerCount(
@@ -190,21 +192,16 @@ ACKS = (WAIT, replace(ACK_TIMEOUT, needs=WAIT.name))
 
 # Parameters of one path each, and the lists for its routes
 
-_VALID_N = "a whole number of up to 18 digits"
 AMOUNT = Integer(
     "n",
-    {**_AMOUNT, "default": 1},
+    {"type": "integer", "minimum": 1 - 10**18, "maximum": 10**18 - 1, "default": 1},
     "whole number to add, possibly negative",
-    must_be=f"{_VALID_N}, for example n=5",
+    must_be="a whole number of up to 18 digits, for example n=5",
     form=re.compile("-?[0-9]{1,18}"),
 )
 ADD = (ONE_KEY, AMOUNT, TTL, *ACKS)
 RENEW = (ONE_KEY, replace(TTL, required=True), *ACKS)
-
-# The Python client of 0.16 sends `add` and `renew`, also to keep its locks.
-OLD_ADD = Integer("add", _AMOUNT, "use `/add`", f"{_VALID_N}, for example add=5", deprecated=True, form=AMOUNT.form)
-OLD_RENEW = Seconds("renew", SECONDS_TO_LIVE, "use `/renew`", f"{_VALID_TTL}, for example renew=30", deprecated=True)
-WRITE_MANY = (Parameter("k", {**array(KEY), "maxItems": 1}, "keys", deprecated=True), OLD_ADD, OLD_RENEW, TTL, *ACKS)
+WRITE_MANY = (TTL, *ACKS)
 
 QUOTA = Integer(
     "max",

@@ -1,7 +1,4 @@
-"""The read-modify-write endpoints: `/add` adds to a counter, `/renew` sets a new TTL, and `/take` gets and deletes.
-
-`POST /map` can also add and renew, with other names for the parameters.
-"""
+"""The read-modify-write endpoints: `/add` adds to a counter, `/renew` sets a new TTL, and `/take` gets and deletes."""
 
 from contextlib import suppress
 from functools import partial
@@ -11,7 +8,7 @@ from gossip.frontends.http.formats.collections_json import max_collection_bytes
 from gossip.frontends.http.formats.conditions import write_condition
 from gossip.frontends.http.formats.encoding import JSON, etag, value_response
 from gossip.frontends.http.formats.url import parse_query
-from gossip.frontends.http.parameters import AMOUNT, TTL, Integer, Seconds
+from gossip.frontends.http.parameters import AMOUNT, TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Write, expiry_after, parse_attributes
 from gossip.keyspace.attributes import Attributes, Item, with_expiry
@@ -19,7 +16,7 @@ from gossip.keyspace.effect import CONDITIONAL, IN_PLACE, INCREMENT, SHOWS_VERSI
 from gossip.keyspace.keyspace import Keyspace
 from gossip.keyspace.policy import CACHED
 from gossip.net.http.request import Request
-from gossip.net.http.response import TEXT, HttpError, Response
+from gossip.net.http.response import HttpError, Response
 from gossip.store.counters.pn_counter import MAX_COUNTER_KEY_BYTES
 from gossip.store.entries.entry import Condition, Entry
 from gossip.store.errors import StoreDraining
@@ -28,18 +25,12 @@ from gossip.store.errors import StoreDraining
 def add_to_counter(services: ApiServices, request: Request) -> Response:
     """Adds the query parameter `n`, 1 by default, to a counter. Returns the counter's total at this node as JSON."""
     _refuse_body(request)
-    return add(services, request, AMOUNT, JSON)
-
-
-def add(services: ApiServices, request: Request, parameter: Integer, content_type: str = TEXT) -> Response:
-    """Adds the amount in `parameter` to a counter. Returns the counter's total at this node."""
     keys, parameters = parse_query(request.head.query)
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, INCREMENT, condition)
     if len(keys) != 1 or len(keys[0]) > MAX_COUNTER_KEY_BYTES:
-        example = f"POST {_path(request)}?k=<key>&{parameter.name}=5"
-        raise HttpError(422, f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: {example}")
-    amount = parameter.read(parameters)
+        raise HttpError(422, f"name one counter, with up to {MAX_COUNTER_KEY_BYTES} bytes: POST /add?k=<key>&n=5")
+    amount = AMOUNT.read(parameters)
     attributes = parse_attributes(services.store, parameters)
 
     def with_latest_total(response: Response) -> Response:
@@ -50,7 +41,7 @@ def add(services: ApiServices, request: Request, parameter: Integer, content_typ
     return write.run(
         lambda keyspace: _add(keyspace, keys[0], amount, attributes, condition),
         keys,
-        lambda total: Response(200, (b"%d\n" % total,), content_type),
+        lambda total: Response(200, (b"%d\n" % total,), JSON),
         after_plain_wait=with_latest_total,
     )
 
@@ -69,17 +60,12 @@ def _add(keyspace: Keyspace, key: bytes, amount: int, attributes: Attributes, co
 def renew_value(services: ApiServices, request: Request) -> Response:
     """Makes a value expire in `ttl` seconds from now: 204, or 404 if there is no value."""
     _refuse_body(request)
-    return renew(services, request, TTL)
-
-
-def renew(services: ApiServices, request: Request, parameter: Seconds) -> Response:
-    """Sets a value's TTL to the seconds in `parameter`: 204, or 404 if there is no value."""
     keys, parameters = parse_query(request.head.query)
     condition = write_condition(request.head.headers)
     write = Write(services, parameters, IN_PLACE, condition)
     if len(keys) != 1:
-        raise HttpError(422, f"name one key to renew: POST {_path(request)}?k=<key>&{parameter.name}=30")
-    expiry = expiry_after(services.store, parameter.read(parameters))
+        raise HttpError(422, "name one key to renew: POST /renew?k=<key>&ttl=30")
+    expiry = expiry_after(services.store, TTL.read(parameters))
     return write.run(
         lambda keyspace: _renew(keyspace, keys[0], expiry, condition),
         keys,
@@ -138,10 +124,5 @@ def _take(keyspace: Keyspace, key: bytes, condition: Condition | None) -> Entry 
 def _refuse_body(request: Request) -> None:
     """Raises HttpError 422 if the request has a body, which probably holds parameters that `curl -d` put there."""
     if request.has_body:
-        raise HttpError(
-            422, f"leave the body empty, and put all parameters into the URL: POST {_path(request)}?k=<key>"
-        )
-
-
-def _path(request: Request) -> str:
-    return request.head.path.decode("latin-1")
+        path = request.head.path.decode("latin-1")
+        raise HttpError(422, f"leave the body empty, and put all parameters into the URL: POST {path}?k=<key>")

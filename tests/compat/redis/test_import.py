@@ -11,7 +11,7 @@ import redis
 
 from tests.support.authority import Authority
 from tests.support.commands import COMMAND, run_command
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import program, redis_server, server_process
@@ -145,15 +145,17 @@ def test_keys_that_the_map_cannot_take_are_reported_and_not_read(tmp_path):
         "skipped 4 keys of type list: only strings, hashes, sets and sorted sets are supported; keep them on Redis"
     )
     assert lists.count("'queue") == 3
-    (too_large,) = [line for line in report if line == Mentions("skipped 3 keys", "MAX_VALUE_BYTES", "--skip-existing")]
+    (too_large,) = [
+        line for line in report if line == Like("skipped 3 keys ... MAX_VALUE_BYTES ... --skip-existing ...")
+    ]
     large = report.pop(too_large)
     assert sorted(large.strip().split(", ")) == ["'few fields'", "'large'", "'many members'"]
     assert {keys: line for line, keys in report.items()} == {
-        "  ''": Mentions("skipped 1 key", "empty"),
-        r"  '\xff\x1b'": Mentions("skipped 1 key", "not UTF-8"),
-        f"  '{'k' * 40}'...": Mentions("skipped 1 key", "65,535 bytes"),
-        "  'db1:a'": Mentions("skipped 1 key", "db1: to db15:"),
-        "  'high' (db 16)": Mentions("skipped 1 key", "databases 0 to 15"),
+        "  ''": Like("skipped 1 key ... empty ..."),
+        r"  '\xff\x1b'": Like("skipped 1 key ... not UTF-8 ..."),
+        f"  '{'k' * 40}'...": Like("skipped 1 key ... 65,535 bytes ..."),
+        "  'db1:a'": Like("skipped 1 key ... db1: to db15: ..."),
+        "  'high' (db 16)": Like("skipped 1 key ... databases 0 to 15 ..."),
     }
     assert calls["cmdstat_get"]["calls"] == 1
     assert not {"cmdstat_hgetall", "cmdstat_smembers", "cmdstat_sscan"} & calls.keys()

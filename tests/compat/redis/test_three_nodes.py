@@ -20,7 +20,7 @@ from pymemcache.exceptions import MemcacheServerError
 from tests.compat.redis.comparison import empty
 from tests.support.cluster import cluster
 from tests.support.freezing import freeze
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.programs import program, run
 from tests.support.resp import Client, Servers, connected, encode
@@ -88,7 +88,7 @@ def test_oversized_value_in_a_pipeline_gets_one_error(
         client.stream.write(big[100:])
         client.send([("GET", "small")])
         replies = [client.read() for _ in range(3)]
-    assert replies == ["+OK", Mentions("-OVERLIMIT ", "8500000 bytes (limit 8388608)", "MAX_VALUE_BYTES"), b"1"]
+    assert replies == ["+OK", Like("-OVERLIMIT ... 8500000 bytes (limit 8388608) ... MAX_VALUE_BYTES ..."), b"1"]
     assert [pod.mget("other", "small", "big") for pod in pods] == [[b"kept", b"1", None]] * 3
 
 

@@ -8,7 +8,7 @@ import pytest
 from gossip.client import AsyncClient, Client, RequestRefused
 from tests.integration.client.faults.clients import KINDS, connect, stop_event_loop
 from tests.support.commands import run_command
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 METHODS = [name for name in dir(Client) if not name.startswith("_")]
 RECORD = b'{"key": "k", "value": "v"}'
@@ -94,7 +94,7 @@ def test_wait_timeout_without_wait_advises_wait(client, caplog, monkeypatch):
     client.put("a", "1", wait="all", wait_timeout=2)
     assert caplog.messages == []
     client.put("a", "1", wait_timeout=2)
-    assert caplog.messages == [Mentions("Gossipcar warns: ", "'wait_timeout' is ignored")]
+    assert caplog.messages == [Like("Gossipcar warns: ... 'wait_timeout' is ignored ...")]
 
 
 def test_other_types_that_work_are_accepted(caller):
@@ -113,7 +113,7 @@ def test_async_method_can_be_pickled():
 def test_refusal_keeps_the_sentence_of_the_node(caller):
     with pytest.raises(RequestRefused) as raised:
         caller.put("k", "v", wait=1, wait_timeout=31)
-    assert raised.value.sentence == Mentions("timeout must be", "for example timeout=1")
+    assert raised.value.sentence == Like("... timeout must be ... for example timeout=1 ...")
     assert "wait_timeout" not in raised.value.sentence
 
 

@@ -12,7 +12,7 @@ from gossip.cli.doctor.peers import NameLookup
 from gossip.cli.doctor.ready_list import ReadyListCheck
 from gossip.config import settings
 from tests.support.dns_server import Dnsmasq, ErrorServer, resolver_at
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 PORT_53 = "allow port 53"
 
@@ -53,7 +53,7 @@ def test_missing_name_comes_with_advice(server: Dnsmasq) -> None:
     server.run()
     lines, addresses = report(server.resolver)
     assert lines[1:] == [
-        Mentions("wrong name gossip.test: has no addresses", "`clusterIP: None`", "`publishNotReadyAddresses: true`")
+        Like("wrong name gossip.test: has no addresses ... `clusterIP: None` ... `publishNotReadyAddresses: true` ...")
     ]
     assert addresses == []
 
@@ -102,8 +102,8 @@ def test_service_may_list_a_new_pod_late(server: Dnsmasq) -> None:
 def test_service_without_this_node_is_a_warning(server: Dnsmasq) -> None:
     server.run(hosts=["10.0.0.1 gossip.test"])
     assert len(report(server.resolver, MY_POD_IP="10.0.0.1")[0]) == 2
-    assert report(server.resolver, MY_POD_IP="10.0.0.9")[0][2] == Mentions(
-        "warning name gossip.test: ", "10.0.0.9 (MY_POD_IP)", "`publishNotReadyAddresses: true`"
+    assert report(server.resolver, MY_POD_IP="10.0.0.9")[0][2] == Like(
+        "warning name gossip.test: ... 10.0.0.9 (MY_POD_IP) ... `publishNotReadyAddresses: true` ..."
     )
 
 
@@ -117,7 +117,7 @@ def check_ready_list(resolver, is_new=False, **stats):
 def test_missing_ready_service_is_a_warning_once_dns_has_had_its_minute(server: Dnsmasq) -> None:
     server.run()
     assert check_ready_list(server.resolver, is_new=True).startswith("ok: lists no pod of this map yet")
-    assert check_ready_list(server.resolver) == Mentions("warning: lists no pod", "lack `publishNotReadyAddresses`")
+    assert check_ready_list(server.resolver) == Like("warning: lists no pod ... lack `publishNotReadyAddresses` ...")
 
 
 def test_ready_service_that_lists_an_unready_pod_is_a_warning(server: Dnsmasq) -> None:

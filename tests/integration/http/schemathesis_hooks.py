@@ -53,9 +53,7 @@ def shorten(timeout: Any) -> Any:
 
 
 def complete_items(case: Any) -> None:
-    """Gives each entry of a bulk write a `value` or `base64`, and removes the deprecated single-key parameters."""
-    for name in ("k", "add", "renew"):
-        case.query.pop(name, None)
+    """Gives each entry of a bulk write a `value` or `base64`."""
     if isinstance(case.body, NotSet):
         case.body, case.media_type = {KEY: {}}, "application/json"
     for item in case.body.values() if isinstance(case.body, dict) else ():

@@ -9,7 +9,7 @@ import pytest
 import requests
 
 from tests.support.hostile.attack import TIMEOUT_SECONDS, Attack, UnreadingClient
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode
 from tests.support.watcher import Watcher
 
@@ -74,7 +74,7 @@ def test_values_that_grow_sixfold_as_json(node: RunningNode, attack: Callable[..
     with attack():
         answer = requests.get(f"{node.url}/map?{keys}", headers={"Accept": "application/json"}, timeout=TIMEOUT_SECONDS)
         assert answer.status_code == 422
-        assert answer.json()["error"] == Mentions("over 33554432 bytes as JSON")
+        assert answer.json()["error"] == Like("... over 33554432 bytes as JSON ...")
         few = requests.get(
             f"{node.url}/map?{keys[:40]}", headers={"Accept": "application/json"}, timeout=TIMEOUT_SECONDS
         )

@@ -15,7 +15,7 @@ from tests.integration.metrics.promtool import promtool
 from tests.integration.metrics.scraping import scrape
 from tests.support.cluster import cluster, have_equal_stores, peers_flag
 from tests.support.commands import DoctorReport, doctor
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.resp import connected
 
@@ -145,10 +145,10 @@ def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_r
 
         report = report_with(sessions=30, at_risk=0, dropped=0)
         assert report.about("sessions") == report.about("store") == report.about("CACHE_PREFIXES") == []
-        assert report.about("eviction")[1:] == [Mentions("ok eviction: sessions take 60%")]
+        assert report.about("eviction")[1:] == [Like("ok eviction: sessions take 60% ...")]
 
         (line,) = report_with(sessions=45, at_risk=1, dropped=0).about("sessions")
-        assert line == Mentions("warning sessions: ", "90% of their room")
+        assert line == Like("warning sessions: ... 90% of their room ...")
         wait_until(lambda: "so it evicts cached values" in node.log, what="the line about evictions")
         assert "drops cached values and sessions" not in node.log
 
@@ -167,7 +167,7 @@ def test_doctor_sees_one_small_session_and_names_what_takes_its_room() -> None:
 
         assert {redis.ask("SET", f"lasting:{n}", bytes(920_000)) for n in range(8)} == {"+OK"}
         (line,) = doctor_at(node, size).about("sessions")
-        assert line == Mentions("warning sessions: ", "evicted take 92% of the map")
+        assert line == Like("warning sessions: ... evicted take 92% of the map ...")
 
 
 def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:
@@ -238,4 +238,4 @@ def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tm
             wait_until(lambda: "cache tags are evicted" in node.log, what="the warning about tags")
             report = doctor_at(node, *flags)
             assert report.about("sessions")[0].startswith("ok sessions: ")
-            assert report.about("tags")[0] == Mentions("warning tags: sets without a TTL", "25%")
+            assert report.about("tags")[0] == Like("warning tags: sets without a TTL ... 25% ...")

@@ -10,7 +10,7 @@ from typing import Any
 
 import requests
 
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 
 EVENT = re.compile(r"time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=[a-z]+ logger=[a-z.]+ msg=.*")
@@ -55,7 +55,7 @@ def test_ignored_password_is_one_warning_without_the_password() -> None:
     with RunningNode("--redis-port=0", "--log-level=debug", environ=environ) as node:
         wait_until(lambda: "is up" in node.log)
         assert events(node.log, "REDIS_PASSWORD") == [
-            Mentions("level=warning logger=node", "REDIS_ARGS, REDIS_PASSWORD is ignored", "CLIENT_TOKEN_FILE")
+            Like("level=warning logger=node ... REDIS_ARGS, REDIS_PASSWORD is ignored ... CLIENT_TOKEN_FILE ...")
         ]
         assert "sesame" not in node.log
 
@@ -65,7 +65,7 @@ def test_start_logs_variables_that_kubernetes_made_from_services() -> None:
     with RunningNode(environ=environ) as node:
         wait_until(lambda: "is up" in node.log)
         assert events(node.log, "ignored") == [
-            Mentions("level=info logger=node", "from Services", "HEALTH_PORT=tcp://10.96.190.168:80")
+            Like("level=info logger=node ... from Services ... HEALTH_PORT=tcp://10.96.190.168:80 ...")
         ]
         assert "msg=settings from=environment" not in node.log
 

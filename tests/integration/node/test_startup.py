@@ -9,7 +9,7 @@ import sys
 import pytest
 import requests
 
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode
 
 
@@ -63,16 +63,16 @@ def failed_start(*flags: str) -> tuple[int, str, str]:
 
 
 @pytest.mark.parametrize(
-    ("flag", "parts"),
+    ("flag", "line"),
     [
-        ("--log-format=xml", ("--log-format 'xml'", "logfmt or json")),
-        ("--peer-secret-file=/none", ("PEER_SECRET_FILE", "No such file", "is not shown")),
-        ("--service-dns-name=cars", ("SERVICE_DNS_NAME=cars", "pip install dnspython")),
+        ("--log-format=xml", "--log-format 'xml' ... logfmt or json"),
+        ("--peer-secret-file=/none", "PEER_SECRET_FILE ... No such file ... is not shown)"),
+        ("--service-dns-name=cars", "SERVICE_DNS_NAME=cars ... pip install dnspython"),
     ],
 )
-def test_wrong_setting_ends_the_start_with_one_line_and_status_2(flag: str, parts: tuple[str, ...]) -> None:
+def test_wrong_setting_ends_the_start_with_one_line_and_status_2(flag: str, line: str) -> None:
     status, output, errors = failed_start("--client-port=0", flag)
-    assert (status, output, errors.splitlines()) == (2, "", [Mentions("gossipcar: ", *parts)])
+    assert (status, output, errors.splitlines()) == (2, "", [Like(f"gossipcar: {line}")])
     assert "/none" not in errors
 
 
@@ -82,4 +82,4 @@ def test_older_python_ends_the_start_with_one_line(monkeypatch: pytest.MonkeyPat
         patch.setattr(sys, "version_info", (3, 13, 9))
         patch.setattr(sys, "version", "3.13.9 (main)")
         exec(compile(script, "gossipcar.py", "exec"), {"__name__": "older"})
-    assert stop.value.code == Mentions("gossipcar: Python 3.14 or newer", "3.13.9")
+    assert stop.value.code == Like("gossipcar: Python 3.14 or newer ... 3.13.9 ...")

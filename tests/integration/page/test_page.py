@@ -17,7 +17,7 @@ from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import SORTED_SET
 from tests.integration.page.browser import Browser
 from tests.integration.page.fake_node import FakeNode, peer
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 AXE = files("axe_core_python").joinpath("axe.min.js").read_text(encoding="utf-8")
 AXE_RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "best-practice"]
@@ -134,8 +134,8 @@ def test_usage_shows_prefixes_and_marks_a_value_near_its_limit(browser: Browser,
     assert browser.text("#usage-state").endswith(": 1 MiB in 2 keys, of which 87.5 % can't be evicted")
     assert browser.texts("#prefix-rows td") == ["1", "896 KiB", "100 %", "1", "128 KiB", "0 %"]
     assert browser.texts("#largest-rows .problem > *") == ["queue:index", "896 KiB", "87.5 %", "no"]
-    assert browser.text("#near-limits") == Mentions(
-        "Near a limit", "87.5 %", "MAX_VALUE_BYTES", "90 %", "MAX_CONNECTIONS"
+    assert browser.text("#near-limits") == Like(
+        "Near a limit ... 87.5 % ... MAX_VALUE_BYTES ... 90 % ... MAX_CONNECTIONS ..."
     )
     assert re.fullmatch(
         "A value is near its limit: the largest had 87.5 % of it at [-: 0-9]+ UTC; "
@@ -214,7 +214,7 @@ def test_peer_out_of_sync_is_marked_until_it_agrees(browser: Browser, node: Fake
     assert " ".join(rows[1].split()) == "2 pod-2 10.0.0.2:46747 1.2.3 no, for 13 s 5.8 ms 2 s \N{MINUS SIGN}18 ms"
     assert browser.texts("#marks .other text") == ["2"]
     assert browser.texts("#legend span") == ["in sync", "different"]
-    assert browser.text("#different") == Mentions("Peers differ", "1 peer ", "docs/runbook.md#gossipcarnotagreeing")
+    assert browser.text("#different") == Like("Peers differ ... 1 peer ... docs/runbook.md#gossipcarnotagreeing ...")
     assert not browser.element("#alone").is_displayed()
     node.peers[1] |= {"syncState": "in sync", "syncSinceSecs": 0.1}
     browser.wait_for_text("#verdict", "All 3 peers in sync")

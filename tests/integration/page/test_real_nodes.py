@@ -93,7 +93,7 @@ def test_renewed_key_shows_its_new_ttl(browser: Browser, nodes: list[RunningNode
     browser.element("#key-rows li:last-child summary").click()
     browser.wait_for_text("#key-rows", "Expires")
     details = browser.texts("#key-rows dd")
-    requests.post(f"{nodes[0].url}/map?k=online&renew={14 * 86400 + 1800}", timeout=5)
+    requests.post(f"{nodes[0].url}/renew?k=online&ttl={14 * 86400 + 1800}", timeout=5)
     browser.wait(lambda: browser.texts("#key-rows .ttl") == ["none", "14 d"], "the new TTL")
     assert browser.texts("#key-rows dd") != details
     assert browser.text("#changes-state") == "no changes yet"

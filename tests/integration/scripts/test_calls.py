@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.clock import SteppedClock
 from tests.support.cluster import are_in_sync, peers_flag
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.resp import connected
@@ -102,6 +102,6 @@ def test_script_cannot_store_a_value_that_is_too_long(policy, value):
     with RunningNode(*flags) as node, connected(node.redis_port) as client:
         client.ask("SET", "k", "old")
         reply = client.ask("EVAL", "return redis.call('SET', KEYS[1], string.rep('x', 1001))", 1, "k")
-        assert reply == Mentions("-OVERLIMIT ", "1001 bytes (limit 1000)")
+        assert reply == Like("-OVERLIMIT ... 1001 bytes (limit 1000) ...")
         assert client.ask("GET", "k") == value
         assert client.ask("EVAL", "return redis.call('SET', KEYS[1], string.rep('x', 1000))", 1, "k") == "+OK"

@@ -16,7 +16,7 @@ from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import NeedsThread
 from tests.support.cluster import cluster
 from tests.support.margins import assert_below
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import connected
 
@@ -94,7 +94,7 @@ def test_loop_of_slow_library_calls_is_stopped_at_the_limit() -> None:
 
 def test_each_node_stops_scripts_at_its_own_limit_and_warns(nodes: list[RunningNode]) -> None:
     reply = ask(nodes[2], "EVAL", "redis.call('SET', KEYS[1], 1) while true do end", 1, "lost")
-    assert str(reply) == Mentions("-TIMEOUT ", "0.5 s of CPU time")
+    assert str(reply) == Like("-TIMEOUT ... 0.5 s of CPU time ...")
     assert [ask(node, "GET", "lost") for node in nodes] == [None] * 3
     wait_until(lambda: "limit=script_time" in nodes[2].log)
 

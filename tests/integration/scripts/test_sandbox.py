@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import Client, connected
 
@@ -59,8 +59,8 @@ def code_of(reply: object) -> str:
     ],
 )
 def test_endless_script_is_stopped_and_writes_nothing(hasty: Client, script: str) -> None:
-    assert hasty.ask("EVAL", WRITE + script, 1, "written") == Mentions(
-        "-TIMEOUT ", "0.2 s", "written nothing", "SCRIPT_CPU_SECONDS"
+    assert hasty.ask("EVAL", WRITE + script, 1, "written") == Like(
+        "-TIMEOUT ... 0.2 s ... written nothing ... SCRIPT_CPU_SECONDS ..."
     )
     assert hasty.ask("EVAL", "return redis.call('EXISTS', 'written')", 0) == 0
 
@@ -239,6 +239,6 @@ def test_lua_is_loaded_at_the_first_script() -> None:
 
 def test_bare_python_refuses_scripts_by_naming_the_extra() -> None:
     with RunningNode("--redis-port=0", python_flags=["-S"]) as node, connected(node.redis_port) as client:
-        refusal = Mentions("-UNSUPPORTED ", "pip install lupa")
+        refusal = Like("-UNSUPPORTED ... pip install lupa ...")
         commands = [("EVAL", "return 1", 0), ("EVALSHA", "0" * 40, 0), ("SCRIPT", "LOAD", ""), ("HSET", "h", "f", 1)]
         assert client.pipeline(commands) == [refusal, refusal, refusal, 1]

@@ -7,7 +7,7 @@ import pytest
 import requests
 
 from gossip.client import Client, RequestRefused
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.sockets import connect, statuses, talk
 
@@ -33,7 +33,7 @@ def test_unknown_host_is_refused(node: RunningNode) -> None:
     assert ask(node, "GET", "map:8080").text == "secret=1\n"
     response = ask(node, "PUT", "rebound.example")
     assert response.status_code == 421
-    assert response.text == Mentions("localhost, map and IP addresses", "CLIENT_HOSTS")
+    assert response.text == Like("... localhost, map and IP addresses ... CLIENT_HOSTS ...")
 
 
 def test_only_web_pages_of_allowed_origins_have_access(node: RunningNode) -> None:

@@ -14,7 +14,7 @@ from gossip.net.limits import Limits
 from gossip.security.credentials import Certificates, UnusableFile
 from tests.support.authority import Authority
 from tests.support.fakes import FakeMonotonicClock, receive_all
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.unit.net.http.serving import PUT, connect, serving, statuses
 
 
@@ -112,14 +112,14 @@ def test_tls_is_1_2_or_newer(authority: Authority, version: ssl.TLSVersion, acce
 
 def test_key_must_be_of_the_certificate(authority: Authority, foreign: Authority) -> None:
     (cert, _), (_, key) = authority.issue(), foreign.issue()
-    reason = Mentions(f"{key} is not the key", cert)
+    reason = Like(f"... {key} is not the key ... {cert} ...")
     assert error_of(cert, key, authority.path("ca.crt")) == reason
 
 
 def test_own_certificate_must_come_first(authority: Authority, tmp_path: Path) -> None:
     (cert, key), chain = authority.issue(), tmp_path / "chain.crt"
     chain.write_text(Path(authority.path("ca.crt")).read_text() + Path(cert).read_text())
-    reason = Mentions(f"{key} is not the key", f"first certificate in {chain}")
+    reason = Like(f"... {key} is not the key ... first certificate in {chain} ...")
     assert error_of(str(chain), key, authority.path("ca.crt")) == reason
 
 
@@ -133,7 +133,7 @@ def test_file_that_is_not_pem_is_named(encoding: str, authority: Authority) -> N
         if encoding == "utf-8-sig":
             Certificates(*changed)  # OpenSSL skips the byte order mark
         else:
-            assert error_of(*changed) == Mentions(f"{saved}: ", f"-----BEGIN {label}-----", "UTF-8")
+            assert error_of(*changed) == Like(f"... {saved}: ... -----BEGIN {label}----- ... UTF-8 ...")
 
 
 def test_swapped_files_are_named(authority: Authority) -> None:
@@ -171,7 +171,7 @@ def test_pipe_or_folder_is_refused_without_reading_it(authority: Authority, tmp_
 
 
 def test_certificate_must_be_signed_by_the_authority(authority: Authority, foreign: Authority) -> None:
-    error = Mentions("not signed", "PEER_TLS_CA")
+    error = Like("... not signed ... PEER_TLS_CA ...")
     assert error_of(*foreign.issue(), authority.path("ca.crt")) == error
 
 
@@ -181,7 +181,7 @@ def test_encrypted_key_is_refused(authority: Authority) -> None:
     encryption = serialization.BestAvailableEncryption(b"password")
     pem = plain.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
     Path(key).write_bytes(pem)
-    assert error_of(cert, key, authority.path("ca.crt")) == Mentions("key is encrypted")
+    assert error_of(cert, key, authority.path("ca.crt")) == Like("... key is encrypted ...")
 
 
 def test_renewed_files_are_used_once_they_fit_together(authority: Authority, foreign: Authority) -> None:

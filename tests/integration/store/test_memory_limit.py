@@ -80,7 +80,7 @@ def write_counters(node: RunningNode) -> Callable[[Names], object]:
     def write(names: Names) -> None:
         for first in range(0, len(names), 100):
             requests = "".join(
-                f"POST /map?k={name}&add=1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"
+                f"POST /add?k={name}&n=1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n"
                 for name in names[first : first + 100]
             )
             exchange(connection, requests, b"HTTP/1.1 ", 100)

@@ -4,7 +4,7 @@ import time
 
 from tests.support.cluster import start_node
 from tests.support.commands import run_command
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, wait_until
 from tests.support.ports import free_ports
 
@@ -30,6 +30,6 @@ def test_age_outlasts_the_first_node_but_not_the_last():
                 line for line in run_command(second.url, "doctor")[1].decode().splitlines() if "exists since" in line
             ]
             # The second node can't know whether the first began empty, or with a partial copy.
-            assert " ".join(line.split()) == Mentions(f"ok map: exists since {since}", "may be lost")
+            assert " ".join(line.split()) == Like(f"ok map: exists since {since} ... may be lost ...")
     with ready_node(ports[0], ports[:1]) as third:
         assert (third.stats()["mapSince"] > since, STARTED in third.log) == (True, True)

@@ -64,8 +64,9 @@ class Response(NamedTuple):
 
 def _send(method: str, query: str, body: bytes | None = None) -> Response:
     connection = http.client.HTTPConnection("127.0.0.1", 80, timeout=TIMEOUT)
+    path = "/add" if method == "POST" else "/map"
     try:
-        connection.request(method, f"/map?{query}&timeout={CONFIRMATION_SECONDS}", body)
+        connection.request(method, f"{path}?{query}&timeout={CONFIRMATION_SECONDS}", body)
         response = connection.getresponse()
         status, confirmed = response.status, int(response.getheader("Gossip-Confirmed") or 0)
     except OSError, http.client.HTTPException:
@@ -145,7 +146,7 @@ class Client:
         """Add to a counter. Return the key of the process's count if the addition was acknowledged."""
         counter, amount = self._random.choice(COUNTERS), self._random.randint(1, MAX_ADDED)
         since = len(self._history)
-        response = self._send(run, "POST", f"k={counter.decode()}&add={amount}{self._random.choice(CONFIRMATIONS)}")
+        response = self._send(run, "POST", f"k={counter.decode()}&n={amount}{self._random.choice(CONFIRMATIONS)}")
         process = self._served_by(run)
         self._history.append(Add(process, counter, amount, response.acknowledged, response.confirmed, since))
         return shard_key_of(COUNTER, process, counter) if response.acknowledged and process is not None else None

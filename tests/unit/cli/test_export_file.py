@@ -16,11 +16,8 @@ from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import serving
 
-EXPORT_OF_0_6, EXPORT_OF_0_9, EXPORT_OF_0_10, EXPORT_OF_0_11, EXPORT_OF_0_12 = (
-    (Path(__file__).parent / "exports" / f"{version}.jsonl").read_bytes()
-    for version in ("0.6", "0.9", "0.10", "0.11", "0.12")
-)
-"""Written by `export` of these releases. Every later release must import them whole, so never change the files."""
+EXPORTS = {path.stem: path.read_bytes() for path in Path(__file__).with_name("exports").iterdir()}
+"""By release, a file that its `export` wrote. Every later release must import them whole, so never change the files."""
 
 HEADER = '{"format": "gossipcar-export", "version": 1}\n'
 RECORD = '{"key": "a", "value": "é"}\n'
@@ -58,7 +55,7 @@ def error_for(content, source=io.BytesIO):
 @pytest.mark.parametrize("options", ["", "&skip_existing=1"])
 def test_export_of_0_6_imports_whole(policy, options):
     api = Api(eviction_policy=policy)  # its clock stands still, so the values never expire
-    (batch,) = batches_of(EXPORT_OF_0_6)
+    (batch,) = batches_of(EXPORTS["0.6"])
     counts = json.loads(text_of(api.post(f"/import?line=2{options}", batch.lines)))
     assert (counts["imported"], counts["expired"]) == (30, 0)
 
@@ -122,18 +119,33 @@ def test_export_of_0_6_imports_whole(policy, options):
     ]
 
 
-@pytest.mark.parametrize(
-    ("export", "keys"),
-    [(EXPORT_OF_0_9, 39), (EXPORT_OF_0_10, 68), (EXPORT_OF_0_11, 78), (EXPORT_OF_0_12, 83)],
-    ids=["0.9", "0.10", "0.11", "0.12"],
-)
-def test_export_of_a_release_with_sorted_sets_is_imported_whole(export, keys):
-    api, (batch,) = Api(), batches_of(export)
-    assert json.loads(text_of(api.post("/import?line=2", batch.lines)))["imported"] == keys
+KEYS = {
+    "0.6": 30,
+    "0.8": 34,
+    "0.9": 39,
+    "0.10": 68,
+    "0.11": 78,
+    "0.12": 83,
+    "0.13": 91,
+    "0.14": 102,
+    "0.15": 111,
+    "0.16": 72,
+}
+
+
+@pytest.mark.parametrize("release", sorted(EXPORTS))
+def test_export_of_a_release_is_imported_whole(release):
+    api, (batch,) = Api(), batches_of(EXPORTS[release])
+    assert json.loads(text_of(api.post("/import?line=2", batch.lines)))["imported"] == KEYS[release]
     exported = text_of(api.post("/export", b"")).splitlines()
     for line, original in zip(exported, batch.lines.splitlines(), strict=True):
         # A counter's total becomes a plain value, unless it is negative.
         assert json.loads(line) | {"counter": None} == json.loads(original) | {"counter": None}
+
+
+def test_sorted_set_of_an_export_keeps_its_scores():
+    api, (batch,) = Api(), batches_of(EXPORTS["0.9"])
+    api.post("/import?line=2", batch.lines)
     with serving(api=api) as node, node.client() as client:
         assert client.ask("ZRANGE", "redis:zset", 0, -1, "WITHSCORES") == [b"ann", b"1.5", b"bob", b"3", b"cay", b"3"]
 

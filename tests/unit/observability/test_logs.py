@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from gossip.observability.logs import FaultReporter, Json, Logfmt, LogHandler
 from gossip.observability.repeats import SUBJECT
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import ROOT
 from tests.unit.logged import logged
 
@@ -172,7 +172,7 @@ def test_flapping_subject_takes_eight_lines_a_minute(changes: int, last: str) ->
     log = Log()
     for number in range(changes):
         change(log, "a", is_up=number % 2 == 1)
-    assert log.messages()[5:] == ["up peer=a", Mentions("flapping subject=a ")]
+    assert log.messages()[5:] == ["up peer=a", Like("flapping subject=a ...")]
     log.handler.summarize_repeats()
     assert log.messages() == [f"{last} peer=a count=1"]
 

@@ -13,7 +13,7 @@ from gossip.pubsub.errors import PublicationTooLong, PublishBufferFull
 from gossip.store.errors import StoreDraining
 from gossip.store.table import StoreLimits
 from tests.support.fakes import FakeWallClock, exchange_between, make_store, write_publications
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
 from tests.unit.pubsub.nodes import SMALL, Node, make_nodes
@@ -67,8 +67,8 @@ def test_small_messages_do_not_overtake_a_waiting_large_one(
     wall.now += 2 * MICROS
     assert [result.result(30) for result in results] == [1, 1, 1]
     assert node.received == [b"w" * 9000, b"1", b"2"]
-    assert logged(caplog)[0] == Mentions(
-        "level=warning logger=streams", "slowed down", "MAX_STORE_BYTES", "limit=10000"
+    assert logged(caplog)[0] == Like(
+        "level=warning logger=streams ... slowed down ... MAX_STORE_BYTES ... limit=10000 ..."
     )
 
 

@@ -127,7 +127,7 @@ def test_put_lasts_although_the_file_was_applied_by_a_clock_that_was_ahead(clust
 
 def test_counters_ttls_and_expired_flags_follow_too(cluster):
     pod = cluster.start(A)
-    pod.api.post("/map?k=flags/hits&add=5", b"")
+    pod.api.post("/add?k=flags/hits&n=5", b"")
     pod.api.put("/map/flags/limit?ttl=60", b"low")
     pod.mount(A | {"flags/old": {"value": "on", "expiry": 1_600_000_000_000_000}})
     cluster.step()

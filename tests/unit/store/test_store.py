@@ -17,7 +17,7 @@ from gossip.store.merge import MergeResult
 from gossip.store.merkle import FIRST_LEAF, LEAVES, ROOT, leaf_index
 from gossip.store.table import LOCK_BATCH_SIZE, StoreLimits
 from tests.support.fakes import NOON, FakeWallClock, discard, exchange_between, items_of, make_store
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 
 SMALL = StoreLimits(store_bytes=10, value_bytes=8, peer_value_bytes=8, skew_micros=60 * MICROS)
@@ -206,7 +206,7 @@ def test_entry_too_far_in_the_future_is_refused_and_leaves_the_clock_alone() -> 
     assert list(merged.faults()) == [
         (
             "entry refused, future",
-            Mentions("90 s ahead", "00000000000000ab"),
+            Like("... 90 s ahead ... 00000000000000ab ..."),
             1,
         )
     ]
@@ -220,7 +220,7 @@ def test_too_large_value_of_a_peer_is_refused() -> None:
     assert list(merged.faults()) == [
         (
             "entry refused, large",
-            Mentions("9 bytes (limit 8)"),
+            Like("... 9 bytes (limit 8) ..."),
             1,
         )
     ]
@@ -234,7 +234,7 @@ def test_peers_may_fill_the_store_to_twice_its_limit() -> None:
     assert list(merged.faults()) == [
         (
             "entry refused, full",
-            Mentions("4 entries of 20 bytes", "MAX_STORE_BYTES"),
+            Like("... 4 entries of 20 bytes ... MAX_STORE_BYTES ..."),
             2,
         )
     ]

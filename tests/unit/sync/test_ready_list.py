@@ -12,7 +12,7 @@ from gossip.sync.wire.messages import (
     SignatureRejected,
     SyncResult,
 )
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.unit.sync.new_node import IN_SYNC, OWN, A, B, Case
 
 WAITS_FOR_A = "the pod at 10.0.0.2, which "
@@ -46,7 +46,7 @@ def test_node_waits_until_dns_has_dropped_a_silent_pod_and_no_longer(fault):
     case.fail(A, fault)
     assert (bool(reason_after(case, 39)), case.bootstrap.is_stalled()) == (True, False)
     assert reason_after(case, 3600) == (
-        Mentions(f"{WAITS_FOR_A}Kubernetes lists as ready", "port 46747", "PEER_PORT (BOOTSTRAP_POLICY=strict)")
+        Like(f"... {WAITS_FOR_A}Kubernetes lists as ready ... port 46747 ... PEER_PORT (BOOTSTRAP_POLICY=strict) ...")
     )
     assert (case.bootstrap.is_stalled(), case.bootstrap.next_peer()) == (True, A)
     case.ready_pods_are()
@@ -57,7 +57,7 @@ def test_first_install_names_a_dns_cache_before_it_blames_the_service():
     case = Case(has_ready_list=True)
     case.dns_lists()
     assert (reason_after(case, 3), case.bootstrap.is_stalled()) == (
-        Mentions("peers has no addresses", "30 s", "publishNotReadyAddresses (BOOTSTRAP_POLICY=strict)"),
+        Like("... peers has no addresses ... 30 s ... publishNotReadyAddresses (BOOTSTRAP_POLICY=strict) ..."),
         False,
     )
 
@@ -101,7 +101,7 @@ def test_incomplete_peer_is_not_enough():
     case = new_node([A, B], ready=[A, B])
     case.fail(A, PeerNoResponse)
     answer(case, B, SyncResult(IN_SYNC.peer._replace(incomplete=True), in_sync=True))
-    assert reason_after(case, 3600) == Mentions(WAITS_FOR_A)
+    assert reason_after(case, 3600) == Like(f"... {WAITS_FOR_A} ...")
 
 
 @pytest.mark.parametrize(
@@ -126,19 +126,19 @@ def test_words_from_before_a_silence_do_not():
     answer(case, A, STARTING)
     case.fail(A, PeerNoResponse)
     case.fail(B, PeerNoResponse)
-    assert reason_after(case, 3600) == Mentions(WAITS_FOR_A)
+    assert reason_after(case, 3600) == Like(f"... {WAITS_FOR_A} ...")
 
 
 def test_node_waits_for_a_ready_pod_that_the_peers_service_leaves_out():
-    assert reason_after(new_node([], ready=[A]), 3600) == Mentions(
-        f"{WAITS_FOR_A}READY_DNS_NAME lists", "SERVICE_DNS_NAME does not"
+    assert reason_after(new_node([], ready=[A]), 3600) == Like(
+        f"... {WAITS_FOR_A}READY_DNS_NAME lists ... SERVICE_DNS_NAME does not ..."
     )
 
 
 def test_while_the_lookup_fails_each_silent_peer_may_be_ready():
     case = new_node([A], ready=None)
     case.fail(A, PeerNoResponse)
-    assert reason_after(case, 3600) == Mentions(f"{WAITS_FOR_A}gives no answer", "answer for READY_DNS_NAME")
+    assert reason_after(case, 3600) == Like(f"... {WAITS_FOR_A}gives no answer ... answer for READY_DNS_NAME ...")
     case.dns_lists(OWN)
     assert reason_after(case, 0) is None
 

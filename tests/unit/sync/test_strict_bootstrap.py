@@ -20,7 +20,7 @@ from gossip.sync.wire.messages import (
     TlsRequired,
     UnexpectedAnswer,
 )
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.unit.sync.new_node import IN_SYNC, OWN, A, B, Case
 
 DENIED = Denied(A, "403: RBAC: access denied")
@@ -44,7 +44,7 @@ def test_dead_address_is_asked_again_before_the_node_starts_without_the_map() ->
     case.bootstrap.advance()
     assert (case.bootstrap.is_ready, case.bootstrap.next_peer()) == (False, A)
     case.fail(A, PeerTimedOut, says=Readiness.HAS_MAP)
-    assert case.reason_after(3600) == Mentions("can't copy", "10.0.0.2")
+    assert case.reason_after(3600) == Like("... can't copy ... 10.0.0.2 ...")
 
 
 def test_addresses_that_drop_packets_get_40_seconds_from_the_return_of_dns() -> None:
@@ -163,15 +163,15 @@ def test_addresses_without_a_sign_of_a_node_get_40_seconds_from_the_last_sign(fa
     case.fail(A, fault)
     case.fail(B, fault)
     assert case.reason_after(0) is None
-    assert case.bootstrap.incomplete_reason == Mentions("10.0.0.2:46747 did not give")
+    assert case.bootstrap.incomplete_reason == Like("... 10.0.0.2:46747 did not give ...")
 
 
 def test_node_waits_for_a_peer_that_answers_only_small_requests() -> None:
     case = Case()
     case.dns_lists(OWN, A)
     case.fail(A, PeerTimedOut, Readiness.HAS_MAP)
-    assert case.reason_after(3600) == Mentions(
-        "10.0.0.2:46747: only small messages", "MTU", "(BOOTSTRAP_POLICY=strict)"
+    assert case.reason_after(3600) == Like(
+        "... 10.0.0.2:46747: only small messages ... MTU ... (BOOTSTRAP_POLICY=strict) ..."
     )
 
 
@@ -201,8 +201,8 @@ def test_refusal_blocks_only_while_discovery_lists_the_address() -> None:
     case = Case()
     case.dns_lists(OWN, A)
     case.fail(A, DENIED)
-    assert case.reason_after(3600) == Mentions(
-        "10.0.0.2:46747", "403: RBAC: access denied", "allow port 46747", "(BOOTSTRAP_POLICY=strict)"
+    assert case.reason_after(3600) == Like(
+        "... 10.0.0.2:46747 ... 403: RBAC: access denied ... allow port 46747 ... (BOOTSTRAP_POLICY=strict) ..."
     )
     case.dns_lists(OWN)
     assert case.reason_after(0) is None
@@ -252,12 +252,12 @@ def test_best_effort_starts_within_10_seconds_if_a_proxy_denies_it() -> None:
     case.fail(A, DENIED)
     assert "allow port 46747" in case.reason_after(9)
     assert case.reason_after(1) is None
-    assert case.bootstrap.incomplete_reason == Mentions("10.0.0.2:46747 did not give")
+    assert case.bootstrap.incomplete_reason == Like("... 10.0.0.2:46747 did not give ...")
 
 
 HOOK = SyncResult(IN_SYNC.peer._replace(node_id=3, incomplete=True), in_sync=True)
 JOINING = "this node has copied the map, and is joining its peers"
-MISSED_A = Mentions("10.0.0.2:46747 did not give")
+MISSED_A = Like("... 10.0.0.2:46747 did not give ...")
 
 
 def meet_hook(case: Case, seconds: float) -> str | None:
@@ -330,4 +330,4 @@ def test_node_warns_if_the_awaited_peer_has_only_called() -> None:
     case.dns_lists(OWN)
     case.bootstrap.on_message(IN_SYNC.peer._replace(leaving=True), in_sync=False)
     assert case.reason_after(6) is None
-    assert case.bootstrap.incomplete_reason == Mentions("a peer that has called")
+    assert case.bootstrap.incomplete_reason == Like("... a peer that has called ...")

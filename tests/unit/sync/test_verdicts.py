@@ -5,7 +5,7 @@ import math
 import pytest
 
 from gossip.sync.bootstrap.verdicts import Finding, Situation, Verdict, decide
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 ALONE = Situation(
     is_strict=True,
@@ -56,4 +56,4 @@ def test_wait_without_a_limit_names_its_cause_and_the_policy():
 
 def test_copy_that_is_under_way_hides_other_causes():
     findings = [Finding(Verdict.REFUSES, "it says no"), Finding(Verdict.HAS_MAP)]
-    assert decide(findings, MET).reason == Mentions("still copying the map")
+    assert decide(findings, MET).reason == Like("... still copying the map ...")

@@ -8,7 +8,7 @@ import pytest
 
 from gossip.store.table import StoreLimits
 from tests.support.fakes import receive_all
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.frontends.connection.readers import MIB, SMALL_LIMIT, VALUE, slow_reader
@@ -51,7 +51,7 @@ def test_largest_client_is_disconnected_when_all_together_hold_too_much(caplog: 
 
 
 def test_reply_that_is_too_large_is_an_error() -> None:
-    error = Mentions("-OVERLIMIT ", "has run", "limit 2097152 bytes")
+    error = Like("-OVERLIMIT ... has run ... limit 2097152 bytes ...")
     with Redis(**SMALL_LIMIT) as node, node.client() as client:
         node.store.put(b"a", VALUE)
         assert client.ask("MGET", *["a"] * 21) == error

@@ -30,7 +30,7 @@ def cluster() -> Cluster:
         ("POST", "/add?k=a&wait=all", None, ANY, 200),
         ("POST", "/take?k=a&wait=all", None, {}, 200),
         ("POST", "/add?k=a&wait=all", None, {}, 200),
-        ("POST", "/map?k=a&add=1&wait=majority", None, {}, 200),
+        ("POST", "/add?k=a&n=1&wait=majority", None, {}, 200),
         ("DELETE", "/map/a?wait=all", None, {}, 204),
         ("DELETE", "/map?k=a&k=b&wait=majority", None, {}, 204),
         ("POST", "/map?wait=all", b'{"a": {"value": "2"}, "b": {"value": "2"}}', {}, 200),

@@ -14,8 +14,8 @@ from tests.unit.keyspace.cluster import Cluster
         ("PUT", "/map/key", {"If_Match": '"1-0000000000000001"'}),
         ("DELETE", "/map?k=key", {"If_Match": "*"}),
         ("DELETE", "/map/key", {"If_None_Match": '"1-0000000000000001"'}),
-        ("POST", "/map?k=key&renew=60", {}),
-        ("POST", "/map?k=count&add=1", {}),
+        ("POST", "/renew?k=key&ttl=60", {}),
+        ("POST", "/add?k=count&n=1", {}),
     ],
 )
 def test_request_that_depends_on_the_map_fails_before_the_bootstrap(method, target, headers, monkeypatch):

@@ -44,7 +44,6 @@ def warnings(response):
         ("PUT /map?k=a&TTL=50", "PUT /map?k=a&ttl=50", None),
         ("PUT /map/a?Ttl=0.5&Wait=all&TimeOut=3", "PUT /map/a?ttl=0.5&wait=all&timeout=3", None),
         ("POST /add?k=c&N=-5", "POST /add?k=c&n=-5", None),
-        ("POST /map?k=c&Add=5", "POST /map?k=c&add=5", None),
         ("POST /import?skip-existing=1", "POST /import?skip_existing=1", RECORD),
         ("POST /import?skipExisting=True", "POST /import?skip_existing=1", RECORD),
         ("POST /import?skip_existing", "POST /import?skip_existing=1", RECORD),
@@ -127,7 +126,7 @@ def test_other_spelling_never_causes_an_error(route):
     path = route.path + ("a" if route.path.endswith("/") else "")
     body = {"/map": b'{"a": {"value": "1"}}'}.get(path, b"") if route.body else None
     api = Api()
-    for name in {parameter.name for parameter in route.parameters} - {"add", "renew"}:
+    for name in {parameter.name for parameter in route.parameters}:
         for value in values:
             query = "&".join([*required, f"{name.upper()}={value}"])
             assert send(api, f"{route.method} {path}?{query}", body).status != 422, query
@@ -137,7 +136,6 @@ def test_other_spelling_never_causes_an_error(route):
     ("line", "body", "status"),
     [
         ("PUT /map/a?Wait=all&timeout=5000", None, 204),
-        ("POST /map?Add=1", b'{"a": {"value": "1"}}', 200),
         ("POST /limit?k=u&max=5&per=10&Cost=9", None, 200),
     ],
 )
@@ -203,9 +201,9 @@ def test_any_query_gets_the_same_response_with_the_request_cache(api):
 
 
 @pytest.mark.parametrize("body", [None, b""], ids=["no length", "length 0"])
-@pytest.mark.parametrize(("target", "name"), [("/map?k=a&renew=60", "renew"), ("/map/a?Add=5", "add")])
-def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, name, body):
-    message = Like(f"PUT would replace ... POST /map?k=<key>&{name}=<number>")
+@pytest.mark.parametrize("target", ["/map?k=a&renew=60", "/map/a?Add=5"])
+def test_put_that_was_meant_as_a_post_keeps_the_value(api, target, body):
+    message = Like("... POST /add?... POST /renew?...")
     assert outcome(api.request("PUT", target, body)) == (422, message)
     assert outcome(api.get("/map/a")) == (200, "new")
 

@@ -75,9 +75,9 @@ def test_values_can_be_asked_for_with_true() -> None:
 
 def test_counters_are_listed_with_their_total() -> None:
     api = api_with("b")
-    api.post("/map?k=c&add=5")
+    api.post("/add?k=c&n=5")
     assert page(api)["keys"] == ["b", "c"]
-    api.post("/map?k=a&add=5")
+    api.post("/add?k=a&n=5")
     assert page(api, "values=1")["entries"]["a"]["value"] == "5"
     api.delete("/map?k=c")
     assert page(api)["keys"] == ["a", "b"]

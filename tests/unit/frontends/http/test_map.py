@@ -165,8 +165,8 @@ def test_error_shows_the_ttl_that_arrived(api: Api) -> None:
 
 def test_counter_returns_its_total() -> None:
     api = Api()
-    assert api.post("/map?k=hits&add=5") == text_response(200, "5")
-    assert api.post("/map?k=hits&add=-7") == text_response(200, "-2")
+    assert outcome(api.post("/add?k=hits&n=5")) == (200, "5")
+    assert outcome(api.post("/add?k=hits&n=-7")) == (200, "-2")
     api.put("/map?k=a", b"1")
     assert text_of(api.get("/map?k=a&k=hits&k=absent")) == "a=1\nhits=-2\n"
     assert api.get_json("/map?k=hits")["hits"]["value"] == "-2"
@@ -174,12 +174,12 @@ def test_counter_returns_its_total() -> None:
 
 def test_counter_returns_the_total_after_the_wait() -> None:
     api = Api(confirmed=(1, True), on_confirm=lambda store: store.counters.add(b"n", 2))
-    assert outcome(api.post("/map?k=n&add=5")) == (200, "5")
-    assert outcome(api.post("/map?k=n&add=5&wait=1")) == (200, "12")
+    assert outcome(api.post("/add?k=n&n=5")) == (200, "5")
+    assert outcome(api.post("/add?k=n&n=5&wait=1")) == (200, "12")
 
 
 def test_expired_counter_is_absent(api: Api) -> None:
-    api.post("/map?k=hits&add=1&ttl=2")
+    api.post("/add?k=hits&n=1&ttl=2")
     api.wall.now = NOON + 2 * MICROS
     assert api.get("/map?k=hits") == ABSENT
 
@@ -187,38 +187,45 @@ def test_expired_counter_is_absent(api: Api) -> None:
 def test_nothing_can_be_added_to_text(api: Api) -> None:
     api.put("/map?k=a", b"text")
     message = Like("you can't add ... not a whole number ...")
-    assert outcome(api.post("/map?k=a&add=1")) == (409, message)
+    assert outcome(api.post("/add?k=a&n=1")) == (409, message)
 
 
-@pytest.mark.parametrize(
-    "query", ["add=1", "k=a&k=b&add=1", "k=a&add=", "k=a&add=1.5", "k=a&add=" + "9" * 19, "k=a&add=1&ttl=0"]
-)
+@pytest.mark.parametrize("query", ["n=1", "k=a&k=b&n=1", "k=a&n=", "k=a&n=1.5", "k=a&n=" + "9" * 19, "k=a&n=1&ttl=0"])
 def test_invalid_addition_is_refused(api: Api, query: str) -> None:
-    assert api.post(f"/map?{query}").status == 422
+    assert api.post(f"/add?{query}").status == 422
     assert api.values() == {}
 
 
 def test_renewed_value_expires_later_and_keeps_its_content_type(api: Api) -> None:
     etag = api.put("/map/a?ttl=2", b"1", Content_Type="text/plain").headers
     api.wall.now = NOON + 1 * MICROS
-    assert api.post("/map?k=a&renew=5") == Response(204, headers=etag)
+    assert api.post("/renew?k=a&ttl=5") == Response(204, headers=etag)
     api.wall.now = NOON + 6 * MICROS - 1
     assert text_of(api.get("/map/a")) == "1"
     assert api.get("/map/a").content_type == "text/plain"
     api.wall.now = NOON + 6 * MICROS
-    assert api.post("/map?k=a&renew=5") == ABSENT
+    assert api.post("/renew?k=a&ttl=5") == ABSENT
 
 
 def test_counter_is_not_renewed(api: Api) -> None:
-    api.post("/map?k=hits&add=1&ttl=2")
+    api.post("/add?k=hits&n=1&ttl=2")
     message = Like("you can't renew a counter; ... POST /add?k=<key>&n=0&ttl=30")
-    assert outcome(api.post("/map?k=hits&renew=5")) == (409, message)
+    assert outcome(api.post("/renew?k=hits&ttl=5")) == (409, message)
 
 
-@pytest.mark.parametrize("query", ["renew=1", "k=a&k=b&renew=1", "k=a&renew=", "k=a&renew=0"])
+@pytest.mark.parametrize("query", ["ttl=1", "k=a&k=b&ttl=1", "k=a&ttl=", "k=a&ttl=0"])
 def test_invalid_renewal_is_refused(api: Api, query: str) -> None:
     api.put("/map?k=a", b"1")
-    assert api.post(f"/map?{query}").status == 422
+    assert api.post(f"/renew?{query}").status == 422
+
+
+@pytest.mark.parametrize("body", [None, b'{"a": {"value": "9"}}'])
+@pytest.mark.parametrize("query", ["k=a&add=5", "k=a&renew=30", "add=5", "Renew=30&wait=all", "k=b&add=1&ttl=9"])
+def test_removed_parameter_is_refused_and_writes_nothing(api: Api, query: str, body: bytes | None) -> None:
+    api.put("/map/a", b"1")
+    before = api.get("/map/a")
+    assert outcome(api.post(f"/map?{query}", body)) == (422, Like("... POST /add?k=<key>&n=5 ... POST /renew?..."))
+    assert (api.values(), api.get("/map/a")) == ({b"a": b"1"}, before)
 
 
 def test_write_that_waits_reports_how_many_peers_have_it() -> None:

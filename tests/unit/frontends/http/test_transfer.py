@@ -39,7 +39,7 @@ def test_import_beats_initial_values_that_no_client_has_written(size, expiry):
     values = {"initial": b"old", "renewed": b"old", "written": b"5", "deleted": None, "counter": b"6"}
     for node in cluster.nodes:
         node.store.seed({key.encode(): (b"5", make_attributes(expiry)) for key in values})
-    cluster.last.post("/map?k=renewed&renew=30")
+    cluster.last.post("/renew?k=renewed&ttl=30")
     cluster.last.put("/map/written", b"5")
     cluster.last.delete("/map/deleted")
     cluster.last.post("/add?k=counter&n=1")

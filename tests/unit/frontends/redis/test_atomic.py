@@ -4,7 +4,7 @@ import pytest
 
 from gossip.atomic.messages import Step
 from gossip.store.entries.attributes import PERSISTENT
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
 from tests.unit.keyspace.cluster import Cluster, give_up_soon
@@ -121,7 +121,7 @@ def test_too_many_keys_are_refused_for_an_atomic_command_but_not_for_a_delete() 
     cluster, names = Cluster(3), [f"k{number}" for number in range(10_001)]
     cluster.write(b"k7", b"1")
     with serving(api=cluster.first, wait="all") as redis, redis.client() as client:
-        assert client.ask("SUNIONSTORE", *names) == Mentions("-UNSUPPORTED ", "at most 10000 keys")
+        assert client.ask("SUNIONSTORE", *names) == Like("-UNSUPPORTED ... at most 10000 keys ...")
         assert client.ask("DEL", *names) == 1
         assert redis.metrics.refused_commands.totals == {("redis", "sunionstore"): 1}
         assert redis.metrics.atomic_fallbacks.totals["too_many_keys"] == 1

@@ -15,7 +15,7 @@ from gossip.frontends.redis import subscriber
 from gossip.frontends.redis.connection import RedisConnection
 from gossip.store.table import StoreLimits
 from tests.support.fakes import NOON
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
@@ -115,7 +115,7 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
     with serving(store_limits=StoreLimits(value_bytes=100)) as redis:
         long = encode("SET", "a", b"\r\n*1\r\n$4\r\nQUIT\r\n".ljust(size, b"x"))
         replies = redis.talk(encode("SET", "a", b"x" * 100), long, encode("STRLEN", "a"))
-        assert replies == Mentions("+OK\r\n-OVERLIMIT ", f"{size} bytes (limit 100)", "MAX_VALUE_BYTES\r\n:100\r\n")
+        assert replies == Like(f"+OK\r\n-OVERLIMIT ... {size} bytes (limit 100) ... MAX_VALUE_BYTES\r\n:100\r\n")
 
 
 @pytest.mark.parametrize(
@@ -124,14 +124,14 @@ def test_long_value_changes_nothing_and_is_skipped(size: int) -> None:
         (b"SET a 'two words'\r\nGET a\n", b"+OK\r\n$9\r\ntwo words\r\n"),
         (b"GET 'a\r\n", b"-ERR Protocol error: unbalanced quotes in request\r\n"),
         (b"*1\r\n+GET\r\n", b"-ERR Protocol error: expected '$' and a length\r\n"),
-        (b"*99999999\r\n", Mentions("-ERR Protocol error: ", "(limit 250000)\r\n")),
-        (b"*1\r\n$4\r\nPING__PING\r\n", Mentions("-ERR Protocol error: ", "longer than its length")),
+        (b"*99999999\r\n", Like('-ERR Protocol error: ... (limit 250000)\r\n')),
+        (b"*1\r\n$4\r\nPING__PING\r\n", Like('-ERR Protocol error: ... longer than its length ...')),
         (b"\r\n*0\r\n*-1\r\nPING\r\n", b"+PONG\r\n"),
-        *[(encode("SET", key, "1"), Mentions("-UNSUPPORTED keys must be UTF-8", "StringRedisSerializer\r\n"))
+        *[(encode("SET", key, "1"), Like('-UNSUPPORTED keys must be UTF-8 ... StringRedisSerializer\r\n'))
           for key in (b"\xe9", b"\xac\xed\x00\x05t\x00\x04cart")],  # the second is from Java's serialization
         (encode("SET", "caf\u00e9", "1"), b"+OK\r\n"),
         (encode("foo"), b"-ERR unknown command 'FOO'\r\n"),
-        (encode("LCS", "a", "b"), Mentions("-UNSUPPORTED Gossipcar has no LCS; use GET")),
+        (encode("LCS", "a", "b"), Like('-UNSUPPORTED Gossipcar has no LCS; use GET ...')),
     ],
 )  # fmt: skip
 def test_unusual_commands(sent: bytes, reply: bytes) -> None:
@@ -241,7 +241,7 @@ def test_client_that_waits_within_a_command_gets_its_replies() -> None:
 def test_full_map_refuses_values_without_a_ttl() -> None:
     with serving(store_limits=StoreLimits(store_bytes=64_000, value_bytes=10_000)) as redis, redis.client() as client:
         replies = [client.ask("SET", f"kept-{number}", b"x" * 9000) for number in range(8)]
-        assert replies[-1] == Mentions("-OOM ", "CACHE_PREFIXES", "MAX_STORE_BYTES")
+        assert replies[-1] == Like("-OOM ... CACHE_PREFIXES ... MAX_STORE_BYTES ...")
         assert client.ask("GET", "kept-0") == b"x" * 9000
 
 
@@ -343,7 +343,7 @@ def test_command_has_a_limit_for_all_its_values() -> None:
 def test_long_names_of_channels_are_harmless() -> None:
     with serving() as redis, redis.client() as client:
         assert client.ask("PUBSUB", "NUMSUB", "x" * 70_000) == [b"x" * 70_000, 0]
-        too_long = Mentions("-OVERLIMIT ", "channel", "limit 1024 bytes")
+        too_long = Like("-OVERLIMIT ... channel ... limit 1024 bytes ...")
         assert client.ask("PUBLISH", "x" * 70_000, "") == too_long
         assert str(client.ask("KEYS", "x" * 2000)).startswith("-OVERLIMIT the pattern is too long")
         assert client.ask("SUBSCRIBE", "a") == [b"subscribe", b"a", 1]

@@ -6,12 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from gossip.store.table import StoreLimits
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
 
-ABORTED = Mentions("-EXECABORT ", "refused the WATCH")
+ABORTED = Like("-EXECABORT ... refused the WATCH ...")
 
 
 def transaction(*commands: tuple[object, ...]) -> bytes:

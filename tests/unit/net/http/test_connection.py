@@ -12,7 +12,7 @@ from gossip.net.http.request import Request
 from gossip.net.http.response import HttpError, Response
 from gossip.net.limits import Limits
 from tests.support.fakes import receive_all
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.timeouts import ENDLESS
 from tests.unit.logged import logged
@@ -100,7 +100,7 @@ def test_endpoint_that_fails_runs_once(raw: bytes, error: Exception) -> None:
 def test_bug_in_an_endpoint_is_answered_and_logged(caplog: pytest.LogCaptureFixture) -> None:
     with serving(broken) as server:
         for _ in range(2):
-            assert bodies(talk(server, GET + GET)) == [Mentions("failed", "see its log")]
+            assert bodies(talk(server, GET + GET)) == [Like("... failed ... see its log ...")]
     assert "a bug" in caplog.text
 
 

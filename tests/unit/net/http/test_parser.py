@@ -5,7 +5,7 @@ import pytest
 from gossip.net.http.parser import Framing, RequestHead, parse_head
 from gossip.net.limits import Limits
 from tests.support.fakes import error_of, refusal_of
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 LIMITS = Limits(fields=5, target_bytes=1000)
 
@@ -171,7 +171,7 @@ def test_malformed_head_is_refused_and_ends_the_connection(head: bytes, status: 
 
 
 def test_stray_line_break_is_named_in_the_error() -> None:
-    assert refusal_of(lambda: parse(b"GET / HTTP/1.1\nHost: x\r\n\r\n"))[1] == Mentions("bare CR or LF", "CRLF")
+    assert refusal_of(lambda: parse(b"GET / HTTP/1.1\nHost: x\r\n\r\n"))[1] == Like("... bare CR or LF ... CRLF ...")
 
 
 def test_content_length_with_thousands_of_digits_is_parsed() -> None:

@@ -9,7 +9,7 @@ from gossip.net.http.timed_socket import TimedSocket
 from gossip.net.limits import Limits
 from tests.support.fake_socket import FakeTimedSocket
 from tests.support.fakes import error_of, next_head, refusal_of, socket_with
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 
 TIGHT = Limits(head_bytes=100, target_bytes=50, chunk_line_bytes=20, request_seconds=0.1)
 
@@ -88,11 +88,11 @@ def test_size_of_a_head_is_limited(make: Callable[[bytes], Reader]) -> None:
     assert next_head(make(head_of(100))) == head_of(100)
     assert refusal_of(lambda: next_head(make(head_of(101)))) == (
         431,
-        Mentions("headers are too long", "limit 100 bytes"),
+        Like("... headers are too long ... limit 100 bytes ..."),
     )
     assert refusal_of(lambda: next_head(make(b"x" * 5000))) == (
         414,
-        Mentions("query are too long", "limit 50 bytes"),
+        Like("... query are too long ... limit 50 bytes ..."),
     )
 
 
@@ -113,7 +113,7 @@ def test_mistake_in_the_last_packet_of_an_unfinished_head_is_named(end) -> None:
         raise end
 
     reader = Reader(FakeTimedSocket(packets()), TIGHT)
-    assert refusal_of(lambda: next_head(reader)) == (400, Mentions("bare LF", "CRLF"))
+    assert refusal_of(lambda: next_head(reader)) == (400, Like("... bare LF ... CRLF ..."))
 
 
 def test_client_that_disconnects_within_a_body_is_gone() -> None:

@@ -33,7 +33,7 @@ from gossip.sync.peers.discovery import (
     valid_lines,
 )
 from tests.support.fakes import FakeMonotonicClock
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
 
@@ -324,7 +324,7 @@ def test_truncated_answer_adds_addresses_and_removes_none_for_five_minutes(caplo
             server.addresses = [f"10.0.0.{number}" for number in found.split()]
             discovery.refresh()
             assert {address.host for address in discovery.addresses} == {f"10.0.0.{each}" for each in known.split()}
-    assert logged(caplog) == [Mentions("level=warning logger=peers", "truncated", "asked=cars. ", "allow TCP")]
+    assert logged(caplog) == [Like("level=warning logger=peers ... truncated ... asked=cars. ... allow TCP ...")]
 
 
 @pytest.mark.parametrize(("present", "missing"), [("A", "AAAA"), ("AAAA", "A")])

@@ -72,8 +72,8 @@ FAILS = [
         ("DELETE", "/map/a", None),
         ("DELETE", "/map?k=a", None),
         ("POST", "/map", b'{"a": {"value": "new"}}'),
-        ("POST", "/map?k=a&add=1", None),
-        ("POST", "/map?k=a&renew=5", None),
+        ("POST", "/add?k=a&n=1", None),
+        ("POST", "/renew?k=a&ttl=5", None),
     ],
 )
 def test_write_is_made_if_its_condition_holds(
@@ -103,15 +103,15 @@ def test_condition_must_hold_for_each_key(api: Api) -> None:
 
 
 def test_counter_is_not_created_if_it_must_exist(api: Api) -> None:
-    assert api.request("POST", "/map?k=hits&add=1", If_Match="*").status == 412
+    assert api.request("POST", "/add?k=hits&n=1", If_Match="*").status == 412
     assert api.get("/map?k=hits").status == 404
 
 
 def test_date_of_a_counter_is_that_of_its_latest_addition(api: Api) -> None:
-    api.post("/map?k=hits&add=1")
+    api.post("/add?k=hits&n=1")
     date = date_of(api, "hits")
     api.wall.now += 2 * MICROS
-    api.post("/map?k=hits&add=1")
+    api.post("/add?k=hits&n=1")
     assert api.put("/map/hits", b"0", If_Unmodified_Since=date).status == 412
     assert api.put("/map/hits", b"0", If_Unmodified_Since=date_of(api, "hits")).status == 204
 
@@ -147,7 +147,7 @@ def test_value_is_sent_if_the_condition_holds(api: Api, method: str, headers: di
 
 def test_value_that_can_change_without_another_date_is_always_sent(api: Api) -> None:
     """Last-Modified stays the same when a counter's shard expires, or when a new release has other seed values."""
-    api.post("/map?k=hits&add=1")
+    api.post("/add?k=hits&n=1")
     api.store.merge([(b"seed", Entry(1, 5, b"v"))])
     for key in ("hits", "seed"):
         assert api.get(f"/map/{key}", If_Modified_Since=date_of(api, key)).status == 200

@@ -8,13 +8,13 @@ from gossip.frontends.redis.commands import sets
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.collection import Fields
 from gossip.store.table import StoreLimits
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
 
 HASH_TYPE = encode_attributes(content_type=b"application/x-gossipcar-hash")
 """Attributes that any value in a running map may have."""
-FULL = Mentions("-OOM ", "CACHE_PREFIXES", "MAX_STORE_BYTES")
+FULL = Like("-OOM ... CACHE_PREFIXES ... MAX_STORE_BYTES ...")
 
 
 def ask(client, *lines):
@@ -54,13 +54,13 @@ def test_write_that_changes_nothing_writes_nothing(line):
 def test_collection_over_the_size_limit_is_refused_and_unchanged():
     with serving(store_limits=StoreLimits(value_bytes=1000)) as redis, redis.client() as client:
         assert client.ask("HSET", "h", "a", bytes(600)) == client.ask("SADD", "s", bytes(600)) == 1
-        assert client.ask("HSET", "h", "b", "small", "c", bytes(600)) == Mentions(
-            "-OVERLIMIT the hash", "limit 1000 bytes", "MAX_VALUE_BYTES"
+        assert client.ask("HSET", "h", "b", "small", "c", bytes(600)) == Like(
+            "-OVERLIMIT the hash ... limit 1000 bytes ... MAX_VALUE_BYTES ..."
         )
         assert client.ask("SADD", "other", b"x" * 600) == 1
         assert client.ask("SMOVE", "other", "s", b"x" * 600).startswith("-OVERLIMIT the set would be too large")
-        assert client.ask("SETRANGE", "t", 2**62, "x") == Mentions(
-            "-OVERLIMIT the value", "limit 1000 bytes", "MAX_VALUE_BYTES"
+        assert client.ask("SETRANGE", "t", 2**62, "x") == Like(
+            "-OVERLIMIT the value ... limit 1000 bytes ... MAX_VALUE_BYTES ..."
         )
         assert ask(client, "HKEYS h", "SCARD s", "SCARD other", "EXISTS t") == [[b"a"], 1, 1, 0]
 
@@ -69,8 +69,8 @@ def test_huge_samples_and_unions_are_refused(monkeypatch):
     monkeypatch.setattr(sets, "MAX_UNION_MEMBERS", 2)
     with serving() as redis, redis.client() as client:
         assert ask(client, "SADD s a b", "SADD t c", "SRANDMEMBER s -100001", "SUNION s t")[2:] == [
-            Mentions("-OVERLIMIT ", "up to 100000"),
-            Mentions("-OVERLIMIT the union", "limit 2 members"),
+            Like("-OVERLIMIT ... up to 100000 ..."),
+            Like("-OVERLIMIT the union ... limit 2 members ..."),
         ]
 
 

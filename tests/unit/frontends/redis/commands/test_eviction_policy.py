@@ -5,13 +5,13 @@ import json
 import pytest
 
 from gossip.store.table import StoreLimits
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.unit.frontends.http.api import Api
 from tests.unit.frontends.redis.serving import Redis, serving
 
 LONG = bytes(1001)
-TOO_LONG = Mentions("-OVERLIMIT ", "1001 bytes (limit 1000)", "MAX_VALUE_BYTES")
+TOO_LONG = Like("-OVERLIMIT ... 1001 bytes (limit 1000) ... MAX_VALUE_BYTES ...")
 
 
 def node(policy: str = "allkeys-lru") -> Redis:

@@ -6,7 +6,7 @@ from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.store.entries.collection import Fields
 from gossip.store.entries.value_types import SORTED_SET
 from gossip.store.table import StoreLimits
-from tests.support.mentions import Mentions
+from tests.support.messages import Like
 from tests.support.resp import encode
 from tests.unit.frontends.redis.serving import serving
 
@@ -62,8 +62,8 @@ def test_sorted_set_warns_near_the_size_limit_and_is_unchanged_beyond_it():
     with serving(store_limits=StoreLimits(value_bytes=1000)) as redis, redis.client() as client:
         assert client.ask("ZADD", "z", 1, bytes(900)) == 1
         assert b"\nnearLimits=value_bytes:0.91" in redis.api.get("/stats").body[0]
-        assert client.ask("ZADD", "z", 2, "small", 3, b"x" * 100) == Mentions(
-            "-OVERLIMIT the sorted set", "limit 1000 bytes", "MAX_VALUE_BYTES"
+        assert client.ask("ZADD", "z", 2, "small", 3, b"x" * 100) == Like(
+            "-OVERLIMIT the sorted set ... limit 1000 bytes ... MAX_VALUE_BYTES ..."
         )
         assert client.ask("ZCARD", "z") == 1
 
