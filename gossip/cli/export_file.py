@@ -19,7 +19,7 @@ from gossip.parsing.export_frame import FORMAT, VERSION
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.parsing.text import codec_of
 
-FORMS = "import takes a file that `export` wrote (also in gzip), a seed file or folder, or the URL of a Redis server"
+FORMS = "import takes a file that `export` wrote (also in gzip), a seed file (not in gzip) or folder, or a Redis URL"
 
 HEADER = json.dumps({"format": FORMAT, "version": VERSION}).encode() + b"\n"
 

@@ -1,6 +1,10 @@
 """A client for Gossipcar nodes that needs only the standard library. You may copy this folder into your application."""
 
+import sys
 from typing import TYPE_CHECKING, Any
+
+if sys.version_info < (3, 14):  # noqa: UP036 - a copied folder has no installer that would check this
+    raise ImportError("this client needs Python 3.14 or newer; see docs/operate/upgrading.md#the-python-client")
 
 from .client import Client, Kept, Mirror, Subscription, Watch
 from .results import (

@@ -53,8 +53,8 @@ def test_unpatched_previous_client_is_refused_and_writes_nothing(tmp_path_factor
     package = import_client(check_out(PREVIOUS_RELEASE, tmp_path_factory))
     with RunningNode() as node, package.Client(node.url, timeout=30) as client:
         client.put("session", "ann")
-        with pytest.raises(package.RequestRefused, match="/add"):
+        with pytest.raises(package.RequestRefused, match="#the-python-client"):
             client.add("hits", 5)
-        with pytest.raises(package.RequestRefused, match="/renew"):
+        with pytest.raises(package.RequestRefused, match="#the-python-client"):
             client.renew("session", 60)
         assert (client.get("hits"), client.entry("session").expiry) == (None, None)

@@ -84,7 +84,9 @@ def _parse_options(query: str, is_tls: bool) -> dict[str, str]:
     options = dict(pairs)
     if len(options) < len(pairs) or not options.keys() <= {*(_OPTIONS if is_tls else ())}:
         known = enumeration(_OPTIONS, "and")
-        raise WrongUsage(f"the URL has an unknown or repeated option; only rediss://… takes options: {known}")
+        raise WrongUsage(
+            f"the URL has an unknown or repeated option; its form is {_FORM}; only rediss://… takes options: {known}"
+        )
     return options
 
 

@@ -298,7 +298,11 @@ def _write(
 def _refuse_update(parameters: Mapping[str, str]) -> None:
     """Raises HttpError 422 for the parameter `add` or `renew`, whose sender doesn't mean to replace a value."""
     if not {"add", "renew"}.isdisjoint(map(str.lower, parameters)):
-        raise HttpError(422, "use POST /add?k=<key>&n=5 to add to a counter, or POST /renew?k=<key>&ttl=30 to renew")
+        raise HttpError(
+            422,
+            "use POST /add?k=<key>&n=5 to add to a counter, or POST /renew?k=<key>&ttl=30 to renew; "
+            "if the Python client has sent this, see docs/operate/upgrading.md#the-python-client",
+        )
 
 
 def _delete(services: ApiServices, request: Request, keys: Sequence[bytes], parameters: Mapping[str, str]) -> Response:
