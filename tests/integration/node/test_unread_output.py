@@ -13,6 +13,7 @@ import requests
 
 from tests.support.cluster import peers_flag
 from tests.support.fakes import receive_all
+from tests.support.messages import Like
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 
@@ -111,8 +112,7 @@ def test_lines_are_dropped_and_counted_until_the_log_is_read_again(pipe: FullPip
         dropped = node.dropped_lines()
         node.get_keys(sent)
         last = pipe.read_until("msg=request")
-    warning = 'level=warning logger=node msg="log lines were dropped'
-    assert log.endswith(f" {warning} count={dropped}\n")
+    assert log.splitlines()[-1] == Like(f'... level=warning logger=node msg="log lines were dropped... count={dropped}')
     assert [int(number) for number in re.findall(r'query="k=(\d+)"', log)] == [*range(sent - dropped)]
     assert f'query="k={sent}"' in last
 
