@@ -294,6 +294,17 @@ def test_second_pod_after_a_failure_does_not_wait_for_the_dead_pods_again(fault)
     assert (case.reason_after(11), case.bootstrap.incomplete_reason) == (None, None)
 
 
+@pytest.mark.parametrize(("result", "next_peer"), [(HOOK, A), (IN_SYNC, None)], ids=["incomplete", "complete"])
+def test_only_a_peer_with_the_map_vouches_for_the_other_joined_peers(result, next_peer) -> None:
+    case = Case()
+    case.dns_lists(OWN, A, B)
+    case.fail(A, PeerNoResponse)
+    assert meet_hook(case, 0) == JOINING
+    case.bootstrap.on_joined([A, B])
+    case.bootstrap.on_sync(B, result)
+    assert case.bootstrap.next_peer() == next_peer
+
+
 def test_hook_that_copies_from_another_hook_lacks_the_map_too() -> None:
     case = Case(strict=False)
     case.dns_lists(OWN, A, B)
