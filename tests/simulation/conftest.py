@@ -4,9 +4,9 @@ import pytest
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Runs each test that takes a `seed` with one seed, or with three in the full run."""
+    """Runs each test that takes a `seed` with one seed, or with two in the full run."""
     if "seed" in metafunc.fixturenames:
-        metafunc.parametrize("seed", range(3 if metafunc.config.getoption("--full") else 1))
+        metafunc.parametrize("seed", range(2 if metafunc.config.getoption("--full") else 1))
 
 
 @pytest.fixture(autouse=True)

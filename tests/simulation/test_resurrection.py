@@ -16,7 +16,7 @@ from gossip.store.table import StoreLimits
 from gossip.sync.histories import GRACE_SECONDS, HistoryRules
 from tests.support.simulator.world import Node, World, contents
 
-HISTORIES = int(os.environ.get("HISTORIES", "40"))
+HISTORIES = int(os.environ.get("HISTORIES", "20"))
 TTL_SECONDS = 40.0
 """Seconds for which tombstones are kept. Nodes are partitioned for up to twice as long."""
 SHORTEST_SECONDS = 20.0

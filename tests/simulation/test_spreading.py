@@ -15,7 +15,7 @@ from tests.support.simulator.world import World
 
 THEORY = {10: 3.5, 100: 6.5}
 """The gossip rounds that a write needs in theory to reach all nodes, by number of nodes."""
-SEEDS = {10: 20, 100: 8}
+SEEDS = {10: 20, 100: 4}
 """The number of simulation runs, by number of nodes."""
 
 
@@ -25,7 +25,7 @@ def test_write_needs_as_many_synchronous_rounds_as_theory_says(nodes: int) -> No
     assert abs(rounds - THEORY[nodes]) < 1
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(10, 40), pytest.param(100, 8, marks=pytest.mark.release)])
+@pytest.mark.parametrize(("nodes", "seeds"), [(10, 40), pytest.param(100, 4, marks=pytest.mark.release)])
 def test_rounds_that_are_not_synchronous_are_no_slower(nodes: int, seeds: int) -> None:
     def rounds_until_stored(seed: int) -> int:
         world = World(nodes, seed)

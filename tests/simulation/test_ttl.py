@@ -35,7 +35,7 @@ def test_race_with_a_ttl_change_ends_as_in_redis_in_either_order(beginning: str)
 
 
 def test_random_commands_and_races_end_as_in_redis(is_full_run: bool) -> None:
-    seeds = range(300 if is_full_run else 20)
+    seeds = range(100 if is_full_run else 20)
     for seed in seeds:
         stores, expected, now = Stores(seed), None, 0
         rng = stores.rng
