@@ -397,7 +397,7 @@ def test_command_that_outlasts_its_renewals_succeeds_if_nobody_has_taken_its_key
 def test_lone_client_whose_command_outlasts_its_lease_is_not_told_of_other_commands(nodes):
     world, slow = slow_append(70, nodes=nodes)
     world.run(75)
-    assert str(slow.error).startswith("the command took too long to get or to keep its keys; nothing was written")
+    assert type(slow.error) is OutOfTime
 
 
 def tokens_after_a_lost_lease(fault):

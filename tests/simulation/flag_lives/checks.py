@@ -4,21 +4,21 @@ The cluster is *quiet* once its rollout and its Jobs have ended, and each mount 
 """
 
 from collections import Counter
-from enum import Enum
 from typing import NamedTuple
 
 from tests.simulation.lives.checks import Violation
+from tests.simulation.lives.excuses import Limits
 
 ROUND_SECONDS = 5
 """The pods' GOSSIP_INTERVAL. Pushes carry the writes, and each round takes time to simulate."""
 
 
-class Excuse(Enum):
-    """The causes for which a check may fail, in the words of docs/internals/mechanisms.md."""
+class Excuse(Limits):
+    """The causes for which a check may fail."""
 
-    SAME_FILE_AT_ONCE = "Pods that get a file within one gossip round may each apply it"
-    FILE_WITHOUT_POD = "With generated ConfigMaps, the applied file gives way if no running pod has it for 15 s"
-    UNSEEN_ROLLBACK = "A rolled-back file stays an ancestor if the rollback applies no ancestor"
+    SAME_FILE_AT_ONCE = "internals/mechanisms#which-seed-file-wins"
+    FILE_WITHOUT_POD = "internals/mechanisms#which-seed-file-wins"
+    UNSEEN_ROLLBACK = "internals/mechanisms#which-seed-file-wins"
 
 
 class _Put(NamedTuple):

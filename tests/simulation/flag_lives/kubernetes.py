@@ -24,7 +24,10 @@ class MountingDeployment(Deployment):
         self.failing_revisions = set()
         """Their applications never turn ready, so their rollouts stall. The sidecars run."""
         self.is_paused = False
+        self.slow_pull_chance, self.pull_seconds = 0.1, (0, 60)
+        """The chance that a new pod must pull its image, and the range of the time that this takes."""
         super().__init__(*arguments)
+        self.stranger_chance = 0
 
     def apply(self, file, revision):
         """Applies a ConfigMap and a pod template. A known revision is rolled back to, or tried again."""
@@ -45,16 +48,17 @@ class MountingDeployment(Deployment):
         return pod
 
     def _start_sidecar(self, pod):
-        pull_seconds = self._rng.uniform(0, 60) if not pod.restarts and self._rng.random() < 0.1 else 0
+        pulls = not pod.restarts and self._rng.random() < self.slow_pull_chance
+        pull_seconds = self._rng.uniform(*self.pull_seconds) if pulls else 0
         self._timeline.call_later(pull_seconds, partial(super()._start_sidecar, pod))
 
-    def _create_stranger(self, former):
-        pass
-
     def _sync_mount(self, pod):
+        if pod in self.pods:
+            self.update_mount(pod)
+            self._timeline.call_later(self._rng.uniform(*SYNC_SECONDS), partial(self._sync_mount, pod))
+
+    def update_mount(self, pod):
         """Writes the pod's file if its ConfigMap differs. A kubelet dates the file when it writes it."""
-        if pod not in self.pods:
-            return
         file = self._config_maps[pod.template.revision if self._is_generated else 1]
         if file != self.mounts.get(pod):
             self.mounts[pod] = file
@@ -63,7 +67,6 @@ class MountingDeployment(Deployment):
             os.utime(new, ns=(0, self._timeline.wall_micros() * 1000))
             new.replace(self._folder / pod.name)
             self._note(pod.name, f"mounts {file['flags/file']}")
-        self._timeline.call_later(self._rng.uniform(*SYNC_SECONDS), partial(self._sync_mount, pod))
 
     def _settings_of(self, pod):
         return replace(super()._settings_of(pod), seed_file=str(self._folder / pod.name))

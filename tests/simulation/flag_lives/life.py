@@ -1,9 +1,8 @@
-"""The life of one Deployment's flags: bursts of random operations, each followed by a quiet time."""
+"""The life of one Deployment's flags: the operator's orders, other operations, and quiet times."""
 
 import logging
 import random
 import tempfile
-from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import NamedTuple
@@ -15,11 +14,10 @@ from tests.simulation.lives.network import Network
 from tests.simulation.lives.virtual_time import Timeline
 from tests.support.outside import settings_with
 
-BURSTS, EVENTS = 2, 5
 QUIET_SECONDS = 130
 """By the manual, a change or a rollback takes up to two minutes."""
 ROLLOUT_SECONDS = 300
-_KEYS = "flags/a", "flags/b", "flags/c"
+KEYS = "flags/a", "flags/b", "flags/c"
 
 
 class _Release(NamedTuple):
@@ -28,7 +26,7 @@ class _Release(NamedTuple):
 
 
 class FlagLife(logging.Handler):
-    """One run. It is also the handler of the nodes' logs."""
+    """One run, and the events that it can have. A subclass chooses them. It is also the handler of the nodes' logs."""
 
     def __init__(self, seed, is_generated):
         """With `is_generated`, each version of the file has a ConfigMap of its own."""
@@ -37,12 +35,12 @@ class FlagLife(logging.Handler):
         self._rng = random.Random(seed)
         random.seed(seed)  # for the jitter of DNS lookups
         self._is_generated = is_generated
-        self._timeline = Timeline()
-        self._files, self._revisions, self._values = count(1), count(2), count(1)
+        self.timeline = Timeline()
+        self._files, self._revisions = count(1), count(2)
         self._releases = [_Release(self._new_file(), 1)]
         """The history in git. A rollback removes its end."""
         self._rolled_back = []
-        self._checks = Checks(self._timeline, self._releases[0].file, is_generated)
+        self._checks = Checks(self.timeline, self._releases[0].file, is_generated)
         self.excuses = self._checks.excuses
 
     def run(self):
@@ -52,15 +50,15 @@ class FlagLife(logging.Handler):
         log.handlers, log.propagate = [self], False
         log.setLevel(logging.INFO)
         with tempfile.TemporaryDirectory() as folder:
-            self._deployment = self._install(Path(folder))
+            self.deployment = self._install(Path(folder))
             try:
                 self._live()
             except Violation as violation:
                 self._note("FAILED", str(violation))
                 return violation
             finally:
-                self._timeline.running = None
-                self._deployment.close()
+                self.timeline.running = None
+                self.deployment.close()
                 log.handlers, log.propagate = before[0], before[2]
                 log.setLevel(before[1])
         return None
@@ -74,52 +72,38 @@ class FlagLife(logging.Handler):
             service_dns_name="peers",
             peer_secret_file="secret",
         )
-        timeline, replicas, dns_seconds = self._timeline, self._rng.choice([2, 3, 3]), 5
-        arguments = timeline, Network(timeline), self._rng, settings, replicas, dns_seconds, self._note, self._watch
+        self.network, dns_seconds = Network(self.timeline), 5
+        arguments = self.timeline, self.network, self._rng, settings, 0, dns_seconds, self._note, self._watch
         return MountingDeployment(folder, self._releases[0].file, self._is_generated, *arguments, lambda _: None)
 
     def _live(self):
-        weights = {
-            self._release: 4,
-            self._release_and_stall: 3,
-            self._roll_back: 4,
-            self._retry: 3,
-            self._run_job: 4,
-            self._replace_pod: 3,
-            self._crash: 2,
-            self._put: 5,
-        }
-        self._finish_rollout()
-        for _ in range(BURSTS):
-            for event in self._rng.choices([*weights], [*weights.values()], k=self._rng.randint(1, 2 * EVENTS)):
-                event()
-                self._timeline.run(self._rng.choice([3, 10, 30, 30, 100]) * self._rng.random())
-            self._be_quiet()
+        """Sets the number of replicas, runs the events, and ends with `be_quiet`."""
+        raise NotImplementedError
 
-    def _be_quiet(self):
-        deployment = self._deployment
+    def be_quiet(self):
+        deployment = self.deployment
         while deployment.template.revision in deployment.failing_revisions:
-            self._roll_back()
+            self.roll_back()
         deployment.is_paused = False
-        self._finish_rollout()
-        self._timeline.run(QUIET_SECONDS)
+        self.finish_rollout()
+        self.timeline.run(QUIET_SECONDS)
         self._note("life", "is quiet")
         self._checks.on_quiet(deployment.sidecars)
 
-    def _finish_rollout(self):
-        deadline = self._timeline.now + ROLLOUT_SECONDS
-        while not self._deployment.is_settled:
-            if self._timeline.now > deadline:
+    def finish_rollout(self):
+        deadline = self.timeline.now + ROLLOUT_SECONDS
+        while not self.deployment.is_settled:
+            if self.timeline.now > deadline:
                 raise Violation("no recovery", "the rollout doesn't end")
-            self._timeline.run(1)
+            self.timeline.run(1)
 
     # The history
 
     def _note(self, subject, text):
-        self.history.append(f"{self._timeline.now:8.3f}  {subject} {text}")
+        self.history.append(f"{self.timeline.now:8.3f}  {subject} {text}")
 
     def emit(self, record):
-        sidecar = self._timeline.running
+        sidecar = self.timeline.running
         if record.levelno >= logging.ERROR:
             raise Violation("error", f"{sidecar} has logged an error: {record.msg}")
         if record.msg == "applied SEED_FILE":
@@ -141,79 +125,44 @@ class FlagLife(logging.Handler):
                 self._checks.on_running(file)
                 sidecar.sleep(1)
 
-        file = self._deployment.mounts[sidecar.pod]
+        file = self.deployment.mounts[sidecar.pod]
         sidecar.new_thread("application", start_application).start()
 
     # Orders
 
     def _new_file(self):
-        flags = {key: self._rng.choice(["on", "off"]) for key in _KEYS if self._rng.random() < 0.8}
+        flags = {key: self._rng.choice(["on", "off"]) for key in KEYS if self._rng.random() < 0.8}
         return {"flags/file": f"file {next(self._files)}", **flags}
 
     def _order(self, verb):
         file, revision = self._releases[-1]
         self._note("operator", f"{verb} {name_of(file)}, with revision {revision}")
-        self._deployment.apply(file, revision)
+        self.deployment.apply(file, revision)
 
     def _ship(self, release, verb="releases"):
         self._releases.append(release)
         self._checks.on_release(release.file)
         self._order(verb)
 
-    def _release(self):
+    def release(self, rolls_out=True):
         """Without a generated ConfigMap, a changed file needs no rollout."""
-        rolls_out = self._is_generated or self._rng.random() < 0.4
-        revision = next(self._revisions) if rolls_out else self._deployment.template.revision
+        revision = next(self._revisions) if rolls_out else self.deployment.template.revision
         self._ship(_Release(self._new_file(), revision))
 
-    def _release_and_stall(self):
-        revision = next(self._revisions)
-        self._ship(_Release(self._new_file(), revision))
-        if self._rng.random() < 0.5:
-            self._note(f"revision {revision}", "fails")
-            self._deployment.failing_revisions.add(revision)
-        else:
-            self._timeline.run(2)
-            self._note("operator", "pauses the rollout")
-            self._deployment.is_paused = True
+    def release_and_fail(self):
+        self.release()
+        self._note(f"revision {self.deployment.template.revision}", "fails")
+        self.deployment.failing_revisions.add(self.deployment.template.revision)
 
-    def _roll_back(self):
+    def roll_back(self):
         if len(self._releases) > 1:
             self._rolled_back.append(self._releases.pop())
             self._checks.on_rollback(self._releases[-1].file, self._rolled_back[-1].file)
             self._order("rolls back to")
 
-    def _retry(self):
+    def retry(self, is_repaired=True):
         if self._rolled_back:
             release = self._rolled_back.pop()
-            if self._rng.random() < 0.7:
-                self._deployment.failing_revisions.discard(release.revision)
+            if is_repaired:
+                self.deployment.failing_revisions.discard(release.revision)
             self._ship(release, "retries")
-
-    # Other operations
-
-    def _run_job(self):
-        self._deployment.run_job(seconds=self._rng.choice([5, 15, 60]), is_closed=False)
-
-    def _replace_pod(self):
-        if pod := self._some_spare_pod():
-            self._deployment.delete(pod)
-
-    def _crash(self):
-        if pod := self._some_spare_pod():
-            self._deployment.crash(pod)
-
-    def _some_spare_pod(self):
-        """Returns a pod without which the map lasts, because these lives are not about its loss."""
-        pods = self._deployment.active_pods
-        pod = self._rng.choice(pods)
-        return pod if any(other.is_ready for other in pods if other is not pod) else None
-
-    def _put(self):
-        if pods := [pod for pod in self._deployment.active_pods if pod.is_ready]:
-            sidecar, key = self._rng.choice(pods).sidecar, self._rng.choice(_KEYS)
-            value = f"put {next(self._values)}"
-            self._note("operator", f"writes {key}={value} at {sidecar}")
-            self._checks.on_put(key, value)
-            self._timeline.call_later(0, partial(sidecar.store.put, key.encode(), value.encode()), sidecar)
-            self._timeline.run(0.1)

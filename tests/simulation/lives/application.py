@@ -5,9 +5,8 @@
 - A `session` has a TTL, from its write or from a second command. Clients renew the oldest, and the others expire.
 - A `setting` is overwritten.
 
-*Roaming* users go to any pod, and don't know which keys it has, or whether it is ready. They also overwrite and delete
-sessions, delete settings, and go on renewing the session that was deleted last. They renew at the Redis port. Other
-users stay with a pod, use only the keys that it has, and renew over HTTP.
+Users *roam*: they go to any pod, and don't know which keys it has, or whether it is ready. They also overwrite and
+delete sessions, delete settings, and go on renewing the session that was deleted last. They renew at the Redis port.
 
 A *crowd* has more sessions than the quotas of a small map, for tombstones and for renewals.
 """
@@ -23,6 +22,8 @@ from gossip.sync.push.wait_setting import ALL
 FOUNDING_KEYS = 30
 RENEWED_SESSIONS = 2
 CROWD_SESSIONS = 80
+CROWD_SECONDS = 200
+"""The TTL of a crowd's sessions."""
 STEP_SECONDS = 3
 """Mean time between two requests of a pod's users."""
 YEAR_SECONDS = 365 * 86400
@@ -35,61 +36,59 @@ SAME_INSTANT_SECONDS = 0.001
 class Application:
     """Writes to the sidecars, without waiting for acks, and tells the checks."""
 
-    def __init__(self, rng, checks, survival, deletes, machines, note, session_seconds, has_sticky_users, users_roam):
-        """In a long fault, both sides would delete the same keys, unless users stay with one machine."""
+    def __init__(self, rng, checks, survival, deletes, note, tombstone_ttl):
+        self.has_users = True
+        """Without users, the clients only found a map, and do what a script says."""
         self.uses_tokens = True
         self.is_busy = False
         """Whether each pod writes between any two syncs."""
         self.idle_pod = None
         """The pod that no user reaches."""
-        self._rng, self._checks, self._survival, self._machines, self._note = rng, checks, survival, machines, note
-        self._session_seconds, self._has_sticky_users = session_seconds, has_sticky_users
-        self._deletes = deletes
+        self._rng, self._checks, self._survival, self._deletes, self._note = rng, checks, survival, deletes, note
+        self._session_seconds = tombstone_ttl * rng.choice([0.7, 1, 5])
         self._sets_ttl_later = rng.random() < 0.3
         self._numbers = count(1)
-        self._users_roam = users_roam
         self._sessions, self._tokens, self._stolen = [], [], []
         self._written_at = self._overwritten_at = 0
 
     def run(self, sidecar):
         while not sidecar.pod.is_ready:
             sidecar.sleep(0.5)
-            if self._users_roam and sidecar.pod.restarts > 1 and self._rng.random() < 0.2:
+            if self.has_users and sidecar.pod.restarts > 1 and self._rng.random() < 0.2:
                 self._delete_any_key(sidecar)  # the application outlasts a crash of its sidecar
         checks = self._checks
         if not checks.maps_of(sidecar) and sidecar.bootstrap.reads.is_open and not sidecar.store.draining:
-            checks.maps.append({self._create(sidecar, "lasting") for _ in range(FOUNDING_KEYS)})
+            checks.on_founded({self.create(sidecar, "lasting") for _ in range(FOUNDING_KEYS)})
             self._note(sidecar, f"is ready without a map, so its clients write map {len(checks.maps)}")
         else:
             self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(checks.maps_of(sidecar))))}")
         sidecar.new_thread("settings", partial(self._overwrite_settings, sidecar)).start()
-        while not sidecar.pod.is_terminating:
+        while self.has_users and not sidecar.pod.is_terminating:
             if sidecar.pod is not self.idle_pod:
-                (self._roam if self._users_roam else self._stay)(sidecar)
+                self._roam(sidecar)
             sidecar.sleep(self._rng.uniform(0, 2 * STEP_SECONDS))
 
     def delete_many_keys(self, sidecar):
         if sidecar.pod.is_ready and sidecar.bootstrap.reads.is_open:
             self._note(sidecar, "writes and deletes 70 keys")
             for _ in range(70):
-                self._delete(sidecar, self._create(sidecar, "token"))
+                self.delete(sidecar, self.create(sidecar, "token"))
 
     def log_crowd_in(self, sidecar, ttl):
         """Returns the keys of new sessions. These get their TTL by a second command, so their tombstones last."""
-        keys = [self._create(sidecar, "session") for _ in range(CROWD_SESSIONS)]
+        keys = [self.create(sidecar, "session") for _ in range(CROWD_SESSIONS)]
         self.renew(sidecar, keys, ttl)
         return keys
 
     def renew(self, sidecar, keys, ttl):
-        renew = _renew_at_redis_port if self._users_roam else _renew_over_http
         for key in keys:
-            self._survival.renew(sidecar, key, partial(renew, sidecar, key, ttl))
+            self._survival.renew(sidecar, key, partial(_renew_at_redis_port, sidecar, key, ttl))
 
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
             key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
-            is_due = (self.is_busy or self._rng.random() < 0.02) and sidecar.pod is not self.idle_pod
-            if is_due and now > self._overwritten_at + SAME_INSTANT_SECONDS:
+            is_due = self.is_busy or (self.has_users and self._rng.random() < 0.02)
+            if is_due and sidecar.pod is not self.idle_pod and now > self._overwritten_at + SAME_INSTANT_SECONDS:
                 self._overwritten_at = now
                 self._put(sidecar, key)
             sidecar.sleep(self._rng.uniform(0.4, 0.6))
@@ -99,7 +98,7 @@ class Application:
             if len(self._tokens) > 6:
                 self._delete_any_key(sidecar)
             if len(self._checks.values_of(sidecar)) < MAX_TOKENS:
-                self._tokens.append(self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS])))
+                self._tokens.append(self.create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS])))
         if not sidecar.bootstrap.reads.is_open:
             return  # a renewal would wait, and fail
         self._sessions = [key for key in self._sessions if self._survival.is_live(key)]
@@ -117,38 +116,16 @@ class Application:
         if sidecar.timeline.age < self._written_at + SAME_INSTANT_SECONDS:
             return
         if self._rng.random() < 0.05:
-            self._delete(sidecar, self._rng.choice([b"setting-%d" % self._rng.randrange(3), *self._sessions]))
+            self.delete(sidecar, self._rng.choice([b"setting-%d" % self._rng.randrange(3), *self._sessions]))
         if self._tokens:
-            self._delete(sidecar, self._tokens.pop(self._rng.randrange(len(self._tokens))))
-
-    def _stay(self, sidecar):
-        if self.uses_tokens:
-            self._replace_token(sidecar)
-        if sidecar.bootstrap.reads.is_open:
-            self._use_sessions(sidecar)
-
-    def _replace_token(self, sidecar):
-        keys = sorted(key for key in self._checks.values_of(sidecar) if key.startswith(b"token"))
-        if len(keys) > 3 and sidecar.bootstrap.reads.is_open:
-            if self._has_sticky_users:
-                numbers = {key: int(key.split(b"-")[1]) for key in keys}
-                machine = self._machines.index(sidecar.pod.machine)
-                keys = [key for key in keys if numbers[key] % 3 == machine] or [max(keys, key=numbers.get)]
-            self._delete(sidecar, self._rng.choice(keys))
-        self._create(sidecar, "token", self._rng.choice([0, YEAR_SECONDS]))
-
-    def _use_sessions(self, sidecar):
-        live = [key for key in self._sessions if sidecar.store.get(key)]
-        self.renew(sidecar, live[:RENEWED_SESSIONS], self._session_seconds)
-        if len(live) < 2 * RENEWED_SESSIONS:
-            self._log_in(sidecar)
+            self.delete(sidecar, self._tokens.pop(self._rng.randrange(len(self._tokens))))
 
     def _log_in(self, sidecar):
-        key = self._create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
+        key = self.create(sidecar, "session", 0 if self._sets_ttl_later else self._session_seconds)
         self._sessions.append(key)
         self.renew(sidecar, [key], self._session_seconds)
 
-    def _create(self, sidecar, kind, ttl=0):
+    def create(self, sidecar, kind, ttl=0):
         key = f"{kind}-{next(self._numbers)}".encode()
         self._put(sidecar, key, encode_attributes(_expiry(sidecar, ttl)) if ttl else b"")
         return key
@@ -158,7 +135,7 @@ class Application:
         self._deletes.on_write(key)
         self._survival.write(sidecar, key, partial(sidecar.store.write, key, self._rng.randbytes(40), attributes))
 
-    def _delete(self, sidecar, key):
+    def delete(self, sidecar, key):
         if key.startswith(b"token"):
             self._checks.on_delete(sidecar, key)
         elif key.startswith(b"session"):
@@ -166,10 +143,6 @@ class Application:
         self._survival.on_delete(key)
         run = sidecar.node.keyspace.executor.run
         self._deletes.delete(sidecar, key, partial(run, lambda keyspace: keyspace.delete([key]), [key], DELETE))
-
-
-def _renew_over_http(sidecar, key, ttl):
-    sidecar.store.set_expiry(key, _expiry(sidecar, ttl))
 
 
 def _renew_at_redis_port(sidecar, key, ttl):

@@ -61,10 +61,20 @@ class _Truth:
     is_ready: bool = False
     has_verdict: bool = False
     """Whether it has turned out stale in this step."""
+    is_comparing: bool = False
+    """Whether it has turned out stale, and has not been ready since."""
+    stale_at: float = -math.inf
+    stale_for: object = None
+    """The peer of its latest verdict, until it has finished a sync with that peer."""
     values: set = field(default_factory=set)
     tombstones: set = field(default_factory=set)
     unsynced: dict = field(default_factory=dict)
     """When its own clients wrote each key, since the opening of the last comparison that left it equal to a peer."""
+    unconfirmed: dict = field(default_factory=dict)
+    """Like `unsynced`, without the comparisons whose opening showed it a difference, and that it only answered."""
+    has_matched_opening: bool = False
+    """Whether the peer that answered its latest request had the entries of its latest opening."""
+    opening_fingerprint: int = 0
     opened_at: float = 0
     """When it last opened a comparison."""
     at_opening: tuple = (frozenset(), {})
@@ -92,6 +102,12 @@ class Checks:
         """`excuse` gets each `Excuse` that is used, and `on_risk` each verdict, copy or handover with its sidecars."""
         self.maps = []
         """The keys of each map that was founded."""
+        self._foundings = []
+        """When each map was founded."""
+        self._backdatings = []
+        """(time, sidecar) for each exchange between two sidecars whose clocks were before the start of their map."""
+        self._passed_among_stale = set()
+        """The deleted keys that a stale pod has got from another, which had itself got them after the delete."""
         self._timeline, self._network = timeline, network
         self._excuse, self._on_risk = excuse, on_risk
         self._truths = {}
@@ -116,8 +132,10 @@ class Checks:
 
         def note_opening():
             truth = self._truths[sidecar]
-            truth.opened_at, truth.at_opening = self._timeline.age, ({*truth.values}, self._may_have_heard(sidecar))
-            return opening_message()
+            truth.opened_at, truth.at_opening = self._timeline.age, ({*truth.values}, self.may_have_heard(sidecar))
+            opening = opening_message()
+            truth.opening_fingerprint = opening.sender.fingerprint
+            return opening
 
         def note_sync(address, result):
             self._on_sync(sidecar, sidecar.peer, result)
@@ -135,10 +153,14 @@ class Checks:
     def _heard_by(self, sidecar):
         return self._truths[sidecar].copy.heard | {sidecar: self._timeline.age}
 
-    def _may_have_heard(self, sidecar):
+    def may_have_heard(self, sidecar):
         return _latest(self._heard_by(sidecar), self._truths[sidecar].copy.may_have_heard)
 
     # Events
+
+    def on_founded(self, keys):
+        self.maps.append(keys)
+        self._foundings.append(self._timeline.age)
 
     def on_delete(self, sidecar, key):
         maps = self.maps_of(sidecar)
@@ -147,12 +169,18 @@ class Checks:
             maps = Excuse.RETURN_FROM_WRITER
         elif any(self.maps_of(other) != maps for other in others):
             maps = Excuse.RETURN_FROM_OTHER_MAP
+        elif any(key in self._truths[other].unconfirmed for other in others):
+            maps = Excuse.RETURN_BEFORE_SYNC_COUNTS
         self._deletes.setdefault(key, (self._timeline.age, maps))
         if sidecar.pod.machine.clock_lead:
             self._mistimed.add(key)
 
     def on_verdict(self, sidecar):
-        self._truths[sidecar].has_verdict = True
+        truth = self._truths[sidecar]
+        if truth.is_comparing:
+            raise Violation("repeated verdict", f"{sidecar} turns stale again, before it has been ready")
+        truth.has_verdict = truth.is_comparing = True
+        truth.stale_at, truth.stale_for = self._timeline.age, sidecar.peer
         if sidecar.bootstrap.reads.is_open:
             raise Violation("stale reads", f"{sidecar} knows that it is stale, and goes on answering reads")
 
@@ -161,9 +189,18 @@ class Checks:
             self._requests.append((self._timeline.age, sender, receiver))
             one, other = self._truths[sender], self._truths[receiver]
             one.answers[receiver] = self._heard_by(receiver)
+            one.has_matched_opening = one.opening_fingerprint == receiver.store.maintenance.unswept_fingerprint()
+            if sender is not receiver and self._is_before_own_map(sender) and self._is_before_own_map(receiver):
+                self._backdatings.append((self._timeline.age, sender))
             if not (one.is_ready or other.is_ready):
                 one.copy.began = other.copy.began = min(one.copy.began, other.copy.began)
-            self._pass_on(one.values, self._may_have_heard(sender), to=other)
+            self._pass_on(one.values, self.may_have_heard(sender), to=other)
+
+    def _is_before_own_map(self, sidecar):
+        """Returns whether the sidecar's clock shows a time before its map was founded."""
+        lead = sidecar.pod.machine.clock_lead
+        foundings = [self._foundings[number - 1] for number in self.maps_of(sidecar)] if lead < 0 else []
+        return self._timeline.age + lead < min(foundings, default=-math.inf)
 
     def _pass_on(self, values, heard, to):
         """Notes that `to` may have heard what a sender had, if it holds the sender's `values`."""
@@ -174,6 +211,7 @@ class Checks:
         if not (truth := self._truths.get(sidecar)):
             return
         was_ready, truth.is_ready = truth.is_ready, sidecar.bootstrap.is_ready
+        truth.is_comparing &= not truth.is_ready
         if sidecar.pod.machine.clock_lead:
             truth.misled_until = math.inf
         if sidecar.bootstrap.phase is not Phase.COPYING:
@@ -204,9 +242,11 @@ class Checks:
             first, _ = self._holders[key].get(sidecar, (age, None))
             self._holders[key][sidecar] = first, math.inf
             if entry.origin == sidecar.store.node_id:
-                truth.unsynced[key] = age
+                truth.unsynced[key] = truth.unconfirmed[key] = age
             elif not truth.is_ready:
                 self._on_copied(truth.copy, sidecar.peer)
+            if key in self._deletes and self._comes_from_stale_peer(sidecar, key):
+                self._passed_among_stale.add(key)
             if truth.is_ready and (key in truth.seen_deletes or key in truth.copy.settled_deletes):
                 self._check_return(sidecar, key)
             return
@@ -216,6 +256,13 @@ class Checks:
         if key in truth.values:
             truth.values.remove(key)
             self._holders[key][sidecar] = self._holders[key][sidecar][0], age
+
+    def _comes_from_stale_peer(self, sidecar, key):
+        """Returns whether a sidecar that was just stale gets a deleted key from a stale peer that has copied it."""
+        peer, (deleted, _) = sidecar.peer, self._deletes[key]
+        received, _ = self._holders[key].get(peer, (-math.inf, None))
+        was_stale = self._truths[sidecar].stale_at > self._timeline.age - self._recent_seconds
+        return was_stale and received > deleted and self._truths[peer].stale_for is not None
 
     def _on_copied(self, copy, peer):
         source = self._truths[peer]
@@ -235,6 +282,9 @@ class Checks:
             self._pass_on(*one.at_opening, to=other)
             self._pass_on(other.values, other.copy.may_have_heard, to=one)
             initiator.partners.add(responder)
+            for truth, peer in (one, responder), (other, initiator):
+                if truth.stale_for is peer:
+                    truth.stale_for = None
             initiator.synced_at = responder.synced_at = self._timeline.now
         if not result.in_sync:
             return
@@ -244,6 +294,8 @@ class Checks:
         # After further requests, the responder can't know that its last answer has arrived.
         for truth in (one, other) if result.requests == 1 else (one,):
             truth.unsynced = {key: at for key, at in truth.unsynced.items() if at >= one.opened_at}
+        for truth in (one, other) if result.requests == 1 and one.has_matched_opening else (one,):
+            truth.unconfirmed = {key: at for key, at in truth.unconfirmed.items() if at >= one.opened_at}
         other.copy.answered.append(other.copy.heard)
         settled = one.copy.settled_deletes | other.copy.settled_deletes
         if one.is_ready and other.is_ready:
@@ -256,7 +308,7 @@ class Checks:
     def _check_verdict(self, sidecar):
         truth, peer = self._truths[sidecar], sidecar.peer
         copy, age = truth.copy, self._timeline.age
-        have_synced = (copy.heard | copy.may_have_heard).keys() & self._may_have_heard(peer).keys()
+        have_synced = (copy.heard | copy.may_have_heard).keys() & self.may_have_heard(peer).keys()
         had_same_map = have_synced or any(self.maps[number - 1] & truth.values for number in self.maps_of(peer))
         *_, noticed = copy.noticed, *copy.answered[:-OVERLOOKED_SYNCS]
         if had_same_map and self._may_have_missed_delete(noticed | {sidecar: age}, peer):
@@ -298,7 +350,7 @@ class Checks:
         long_ago = self._timeline.age - self._recent_seconds
         return any(
             max(heard.get(sidecar, 0), self._truths[sidecar].copied_at) < min(until, long_ago)
-            for sidecar, until in self._may_have_heard(peer).items()
+            for sidecar, until in self.may_have_heard(peer).items()
         )
 
     # 2. No deleted key returns.
@@ -328,6 +380,11 @@ class Checks:
             return Excuse.RETURN_TO_SINGLE_POD
         if self._was_misled(sidecar, sidecar.peer):
             return Excuse.WRONG_CLOCK  # it has kept the peer from turning stale
+        if key in self._passed_among_stale:
+            return Excuse.RETURN_AMONG_STALE_PODS
+        here, there = self.may_have_heard(sidecar), self._heard_by(sidecar.peer)
+        if any(there.get(pod, -1) < at <= here.get(pod, -1) for at, pod in self._backdatings):
+            return Excuse.CLOCK_BEFORE_START_OF_MAP  # the peer was away, so its map looks like another
 
         def held(holder, at):
             begin, end = holders.get(holder, (0, 0))

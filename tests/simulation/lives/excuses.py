@@ -1,50 +1,53 @@
-"""The causes for which a check may fail. The manual names each: a value is the page, and the words that do so."""
+"""The causes for which a check may fail. Each is a limit that the manual states."""
 
 from enum import Enum
 
-GUARANTEES, KEEP_THE_MAP = "docs/reference/guarantees.md", "docs/operate/keep-the-map.md"
-MECHANISMS = "docs/internals/mechanisms.md"
+
+class Limits(Enum):
+    """A member's definition is the page and the anchor of the manual's section that states the limit."""
+
+    def __new__(cls, section):
+        member = object.__new__(cls)
+        member._value_, member.section = len(cls.__members__), section  # members may share a section
+        return member
 
 
-class Excuse(Enum):
+_GUARANTEES, _KEEP_THE_MAP, _MECHANISMS = "reference/guarantees", "operate/keep-the-map", "internals/mechanisms"
+
+
+class Excuse(Limits):
     # For a lost write
-    CRASH_OF_LAST_HOLDER = GUARANTEES, "**A write survives its pod's death** only if another pod has it already."
-    STOP_WITHOUT_WAIT = KEEP_THE_MAP, "With `off`, the map ends with the last pod."
-    STOP_DURING_COPY = KEEP_THE_MAP, "if the stopping sidecar is itself still copying the map"
-    NO_SUCCESSOR_IN_TIME = KEEP_THE_MAP, "Keys that the new pod hasn't copied by then are lost."
-    EXPIRY_BY_OWN_CLOCK = GUARANTEES, "Each pod expires values by its own clock."
-    WRITE_BY_WRONG_CLOCK = GUARANTEES, "the pod whose clock is ahead wins"
-    TTL_BY_CLOCK_BEHIND = (
-        GUARANTEES,
-        "If a clock is an hour behind, the TTLs that its pod sets or renews end an hour early",
-    )
-    STOP_BEFORE_CLOCK_REPAIR = GUARANTEES, "If the pod dies before that, these writes are lost."
-    GROUP_WITH_WRONG_CLOCK = MECHANISMS, "if several pods share the wrong clock, or are cut off with its pod"
-    SIDE_THAT_SHRANK = MECHANISMS, "a side shrinks to one pod"
+    CRASH_OF_LAST_HOLDER = f"{_GUARANTEES}#the-single-server-guarantee"
+    STOP_WITHOUT_WAIT = f"{_KEEP_THE_MAP}#wait-for-a-successor"
+    STOP_DURING_COPY = f"{_KEEP_THE_MAP}#wait-for-a-successor"
+    NO_SUCCESSOR_IN_TIME = f"{_KEEP_THE_MAP}#wait-for-a-successor"
+    EXPIRY_BY_OWN_CLOCK = f"{_GUARANTEES}#clocks"
+    WRITE_BY_WRONG_CLOCK = f"{_GUARANTEES}#clocks"
+    TTL_BY_CLOCK_BEHIND = f"{_GUARANTEES}#clocks"
+    STOP_BEFORE_CLOCK_REPAIR = f"{_GUARANTEES}#clocks"
+    GROUP_WITH_WRONG_CLOCK = f"{_MECHANISMS}#wrong-clocks"
+    SIDE_THAT_SHRANK = f"{_MECHANISMS}#stale-nodes"
 
     # For a deleted key that returns, or a needless verdict
-    WRONG_CLOCK = GUARANTEES, "A wrong clock counts as a long partition"
-    WATERMARK_OF_OTHER_MAP = MECHANISMS, "also those of a peer that has founded another map"
-    RETURN_TO_SINGLE_POD = MECHANISMS, "The keys that it deleted itself"
-    RETURN_FROM_WRITER = GUARANTEES, "wrote or renewed since its last sync"
-    RETURN_FROM_OTHER_MAP = MECHANISMS, "has started without the map"
-    RETURN_FROM_GROUP = GUARANTEES, "A cut-off side of two or more pods has no such protection."
+    WRONG_CLOCK = f"{_GUARANTEES}#clocks"
+    CLOCK_BEFORE_START_OF_MAP = f"{_MECHANISMS}#wrong-clocks"
+    WATERMARK_OF_OTHER_MAP = f"{_MECHANISMS}#stale-nodes"
+    RETURN_TO_SINGLE_POD = f"{_MECHANISMS}#stale-nodes"
+    RETURN_FROM_WRITER = f"{_GUARANTEES}#network-partitions"
+    RETURN_BEFORE_SYNC_COUNTS = f"{_MECHANISMS}#stale-nodes"
+    RETURN_AMONG_STALE_PODS = f"{_MECHANISMS}#stale-nodes"
+    RETURN_FROM_OTHER_MAP = f"{_MECHANISMS}#stale-nodes"
+    RETURN_FROM_GROUP = f"{_GUARANTEES}#network-partitions"
 
     # For a delete that is undone
-    DELETE_BEFORE_PODS_HAVE_MET = MECHANISMS, "a delete can miss a value at a peer that DNS doesn't list yet"
-    END_OF_REMEMBERING_POD = MECHANISMS, "A remembered delete ends with its pod"
-    TOO_MANY_BLIND_DELETES = MECHANISMS, "Further deletes of absent keys leave no tombstone"
-    PARTITION_OUTLASTS_TOMBSTONE = GUARANTEES, "A deleted key can return after a partition that outlasts its tombstone"
+    DELETE_BEFORE_PODS_HAVE_MET = f"{_MECHANISMS}#deletes-of-absent-keys"
+    END_OF_REMEMBERING_POD = f"{_MECHANISMS}#deletes-of-absent-keys"
+    TOO_MANY_BLIND_DELETES = f"{_MECHANISMS}#deletes-of-absent-keys"
+    PARTITION_OUTLASTS_TOMBSTONE = f"{_GUARANTEES}#network-partitions"
 
     # For a strict pod that starts without the map
-    START_BEHIND_SILENCE = KEEP_THE_MAP, "after 40 s of silence, the new pod starts with an empty map"
-    START_BEHIND_OLD_DNS = KEEP_THE_MAP, "so new that a DNS cache doesn't list them yet"
+    START_BEHIND_SILENCE = f"{_KEEP_THE_MAP}#when-all-peers-look-dead"
+    START_BEHIND_OLD_DNS = f"{_KEEP_THE_MAP}#when-all-peers-look-dead"
 
     # For a pod that stays unready
-    STALL_UNDER_TWO_NAMES = KEEP_THE_MAP, "If some ready pods have one cluster name and others another"
-
-
-def report(lives_by_excuse, excuses=Excuse):
-    """Returns a table of the number of lives that have used each excuse."""
-    rows = (f"{lives_by_excuse[each]:5}  {each.name.lower().replace('_', ' ')}" for each in excuses)
-    return "\n".join(["lives  excuse", *rows])
+    STALL_UNDER_TWO_NAMES = f"{_KEEP_THE_MAP}#a-changed-cluster-name"

@@ -1,7 +1,7 @@
 """A model of Kubernetes: a Deployment with its ReplicaSets, Jobs, the kubelet, two Services and a DNS cache."""
 
 import math
-from collections import Counter
+from collections import Counter, deque
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
@@ -41,6 +41,8 @@ class Pod:
     """When its kubelet last reached the control plane."""
     is_job: bool = False
     deleted_at: float = math.inf
+    exit_seconds: float = 0
+    """The time from its sidecar's stop until the process has ended."""
     closed_until: float = -math.inf
     """When a policy stopped dropping the connections to it; infinite while that lasts."""
 
@@ -74,11 +76,15 @@ class Deployment:
         self.pods = []
         self.strangers = []
         """The pods of another application, which have got the address of a deleted pod."""
+        self.stranger_chance = 0.1
+        """The chance that a stranger gets the address of a deleted pod."""
+        self.placements = deque()
+        """The machines for the next pods. Further pods get a random one."""
         self._timeline, self._network, self._rng, self._settings = timeline, network, rng, settings
         self._note, self._on_start, self._on_exit = note, on_start, on_exit
         self._replica_sets = Counter()
         self._numbers = count(1)
-        self._dns_seconds = dns_seconds
+        self.dns_seconds = dns_seconds
         self._peers_service = CachedService(timeline, dns_seconds, lambda: self.pods)
         self._ready_service = CachedService(timeline, dns_seconds, self._listed_as_ready)
         self.has_closed_port = False
@@ -137,7 +143,7 @@ class Deployment:
             is_listed = pod.known_ready_from < math.inf and now < pod.reported_at + UNREADY_AFTER_SECONDS
         else:
             pod.reported_at = now
-        known_from = min(pod.known_ready_from, now + self._dns_seconds + LOOKUP_LAG_SECONDS)
+        known_from = min(pod.known_ready_from, now + self.dns_seconds + LOOKUP_LAG_SECONDS)
         pod.known_ready_from = known_from if is_listed and not pod.is_terminating else math.inf
 
     def _reconcile(self):
@@ -177,7 +183,8 @@ class Deployment:
         number = next(self._numbers)
         free = [host for host in (f"10.0.0.{each}" for each in range(1, 60)) if host not in self._network.pods]
         host = free[0] if self._rng.random() < 0.3 else self._rng.choice(free)  # the first was most likely in use
-        pod = Pod(f"pod {number}", template, self._rng.choice(machines), host)
+        machine = self.placements.popleft() if self.placements else self._rng.choice(machines)
+        pod = Pod(f"pod {number}", template, machine, host)
         if self.has_closed_port:
             pod.closed_until = math.inf
         self.pods.append(pod)
@@ -224,7 +231,7 @@ class Deployment:
         del self._network.pods[pod.host]
         (self.pods if pod.template else self.strangers).remove(pod)
         self._note(pod.name, "is gone")
-        if pod.template and self._rng.random() < 0.1:
+        if pod.template and self._rng.random() < self.stranger_chance:
             self._create_stranger(pod)
 
     def _create_stranger(self, former):

@@ -19,35 +19,34 @@ from gossip.sync.peers.membership import Membership
 from gossip.sync.round.incoming import IncomingComparisons
 from gossip.sync.round.initiator import Initiator
 from gossip.sync.round.protocol import PeerProtocol
+from tests.simulation.lives import scripts
+from tests.simulation.lives.catalog import Faults
 
-FAULTS = {}
+FAULTS = Faults()
+fault = FAULTS.add
 
 
-def fault(plant):
-    FAULTS[plant.__name__] = plant
-
-
-@fault
+@fault(scripts.delete_of_a_value_behind_a_partition, check="undone delete")
 def no_blind_deletes(patch):
     patch(Membership, "misses_peer", lambda _: False)
 
 
-@fault
+@fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
 def rewrite_is_a_write(patch):
     patch(ReplicaKeyspace, "_extend_rewritten", lambda *_: False)
 
 
-@fault
+@fault(scripts.delete_before_the_value_arrives, check="undone delete")
 def no_remembered_deletes(patch):
     patch(blind_deletes, "MAX_REMEMBERED_BYTES", 0)
 
 
-@fault
+@fault(scripts.partition_outlasts_the_tombstone, scripts.partition_long_after_a_wrong_clock, check="resurrection")
 def no_staleness(patch):
     patch(HistoryRules, "is_stale", lambda *_, **__: False)
 
 
-@fault
+@fault(scripts.lone_pod_meets_another_map, check="needless verdict")
 def any_map_makes_stale(patch, is_stale=HistoryRules.is_stale):
     def with_one_map(side):
         return side._replace(history=side.history._replace(founded=1))
@@ -55,7 +54,7 @@ def any_map_makes_stale(patch, is_stale=HistoryRules.is_stale):
     patch(HistoryRules, "is_stale", lambda rules, *sides, **how: is_stale(rules, *map(with_one_map, sides), **how))
 
 
-@fault
+@fault(scripts.both_sides_drop_tombstones_but_one_has_synced_for_longer, check="unexpected excuse")
 def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
     def swap_if_both_may_be(rules, one, other, **how):
         both_may_be = rules._may_lack_deletes(one, other) and rules._may_lack_deletes(other, one)
@@ -64,77 +63,77 @@ def wrong_pod_is_stale(patch, is_stale=HistoryRules.is_stale):
     patch(HistoryRules, "is_stale", swap_if_both_may_be)
 
 
-@fault
+@fault(scripts.partition_outlasts_the_tombstone, check="lost write")
 def own_writes_are_doubted(patch, create=Doubt.__init__):
     patch(Doubt, "__init__", lambda doubt, store, _, others_until: create(doubt, store, {}, others_until))
 
 
-@fault
+@fault(scripts.sessions_expire_at_an_idle_pod, check="lost write")
 def idle_pod_makes_peers_stale(patch):
     patch(UnsyncedChanges, "gc_ceiling", lambda *_: NEVER)
 
 
-@fault
+@fault(scripts.partition_outlasts_the_tombstone, check="stale reads")
 def ready_after_a_verdict(patch):
     patch(Bootstrap, "restart", lambda *_, **__: None)
 
 
-@fault
+@fault(scripts.busy_pod_can_not_call_a_job, check="needless verdict")
 def incoming_syncs_are_overlooked(patch):
     patch(IncomingComparisons, "record", lambda *_: False)
 
 
-@fault
+@fault(scripts.clock_is_ahead_until_the_tombstones_of_sessions_end, check="lost write")
 def wrong_clock_makes_peers_stale(patch):
     patch(Expiry, "has_expired_early", False)
 
 
-@fault
+@fault(scripts.write_with_a_ttl_before_the_clock_repair, check="lost write")
 def clock_repair_shortens_all_ttls(patch):
     patch(ClockRepair, "on_expiry_change", lambda *_: None)
 
 
-@fault
+@fault(scripts.partition_ends_before_the_tombstone, check="resurrection")
 def tombstones_last_a_tenth(patch):
     patch(Tombstones, "_collect_until", lambda tombstones, now: now - tombstones.lifetime // 10)
 
 
-@fault
+@fault(scripts.new_pods_get_only_small_messages, check="empty start")
 def starting_peer_ends_the_copy(patch, add=Sources.add):
     patch(Sources, "add", lambda sources, peer: add(sources, peer._replace(starting=False)))
 
 
-@fault
+@fault(scripts.new_pods_get_only_small_messages, check="empty start")
 def strict_gives_up(patch, create=Copy.__init__):
     patch(Copy, "__init__", lambda *arguments: create(*arguments[:-1], strict=False))
 
 
-@fault
+@fault(scripts.new_pod_behind_a_closed_port, check="empty start")
 def ready_list_is_ignored(patch):
     patch(Copy, "unanswered_ready_pods", lambda _: [])
 
 
-@fault
+@fault(scripts.power_cut, check="no recovery")
 def ready_list_keeps_dead_pods(patch, look_up=ReadyPods._look_up):
     patch(ReadyPods, "_look_up", lambda pods, record_type: look_up(pods, record_type) or pods.addresses)
 
 
-@fault
+@fault(scripts.rename, check="rename")
 def no_rename_guard(patch):
     patch(RenameGuard, "wait_reason", lambda _: None)
 
 
-@fault
+@fault(scripts.rename, check="no recovery")
 def endless_rename_guard(patch):
     patch(RenameGuard, "wait_reason", lambda _: "it waits for ever")
 
 
-@fault
+@fault(scripts.successor_starts_late, check="lost write")
 def no_wait_for_a_successor(patch, run=Handover.run):
     patch(Handover, "run", lambda handover, timeout, _: run(handover, timeout))
 
 
-@fault
+@fault(scripts.all_pods_stop_at_once, check="lost write")
 def handover_to_a_leaving_peer(patch, sync=Initiator.sync):
     def overlook_leaving(*arguments, **options):
         result = sync(*arguments, **options)
@@ -145,7 +144,7 @@ def handover_to_a_leaving_peer(patch, sync=Initiator.sync):
     patch(Initiator, "sync", overlook_leaving)
 
 
-@fault
+@fault(scripts.pod_stops_while_only_small_messages_pass, check="false handover")
 def handover_sends_nothing(patch, sync_requests=PeerProtocol.sync_requests):
     def only_ping(protocol, result, leaving=False):
         if not leaving:

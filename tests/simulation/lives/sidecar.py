@@ -90,7 +90,7 @@ class Sidecar(Process):
 
         def stop():
             self.node.stop()
-            self.timeline.call_later(0, on_exit)
+            self.timeline.call_later(self.pod.exit_seconds, on_exit)
 
         self.new_thread("main", stop).start()
 

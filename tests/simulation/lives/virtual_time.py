@@ -42,7 +42,9 @@ class Timeline:
         heapq.heappush(self._events, (self.now + seconds, next(self._order), act, process))
 
     def run(self, seconds):
-        end = self.now + seconds
+        self._run_to(self.now + seconds)
+
+    def _run_to(self, end):
         while self._events and self._events[0][0] <= end:
             at, _, act, process = heapq.heappop(self._events)
             self._advance(at)
@@ -56,6 +58,13 @@ class Timeline:
                 self.running = None
                 self.after_step(process)
         self._advance(end)
+
+    def run_until(self, is_done, seconds):
+        """Runs until the instant at which `is_done` returns a true value, for at most `seconds`. Returns that value."""
+        end = self.now + seconds
+        while not (result := is_done()) and self._events[0][0] <= end:
+            self._run_to(self._events[0][0])
+        return result
 
     def _advance(self, to):
         self.age += (to - self.now) * self.speed
