@@ -62,8 +62,10 @@ class Application:
             self._note(sidecar, f"is ready without a map, so its clients write map {len(checks.maps)}")
         else:
             self._note(sidecar, f"is ready with map {' and '.join(map(str, sorted(checks.maps_of(sidecar))))}")
+        if not self.has_users:
+            return
         sidecar.new_thread("settings", partial(self._overwrite_settings, sidecar)).start()
-        while self.has_users and not sidecar.pod.is_terminating:
+        while not sidecar.pod.is_terminating:
             if sidecar.pod is not self.idle_pod:
                 self._roam(sidecar)
             sidecar.sleep(self._rng.uniform(0, 2 * STEP_SECONDS))
@@ -87,8 +89,8 @@ class Application:
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
             key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
-            is_due = self.is_busy or (self.has_users and self._rng.random() < 0.02)
-            if is_due and sidecar.pod is not self.idle_pod and now > self._overwritten_at + SAME_INSTANT_SECONDS:
+            is_due = (self.is_busy or self._rng.random() < 0.02) and sidecar.pod is not self.idle_pod
+            if is_due and now > self._overwritten_at + SAME_INSTANT_SECONDS:
                 self._overwritten_at = now
                 self._put(sidecar, key)
             sidecar.sleep(self._rng.uniform(0.4, 0.6))

@@ -154,14 +154,6 @@ class Life(logging.Handler):
         self._note("operator", f"drains {pod.name}")
         self.deployment.delete(pod)
 
-    def run_job(self, seconds, is_closed):
-        """Runs a Job beside busy pods, for longer than the two grace periods after which its syncs count."""
-        self.deployment.run_job(seconds, is_closed)
-        self.application.is_busy = True
-        self.timeline.run(10)
-        self.pass_time(min(200, 2 * self._settings.tombstone_ttl))
-        self.application.is_busy = False
-
     # Faults
 
     def _begin_fault(self, machine, fault):

@@ -88,7 +88,12 @@ class RandomLife(Life):
                 self.application.log_crowd_in(pod.sidecar, self._rng.choice([10, CROWD_SECONDS]))
 
     def _run_job(self):
-        self.run_job(seconds=self._rng.choice([5, 40]), is_closed=self._rng.random() < 0.5)
+        """Runs a Job beside busy pods, for longer than the two grace periods after which its syncs count."""
+        self.deployment.run_job(seconds=self._rng.choice([5, 40]), is_closed=self._rng.random() < 0.5)
+        self.application.is_busy = True
+        self.timeline.run(10)
+        self.pass_time(min(200, 2 * self._settings.tombstone_ttl))
+        self.application.is_busy = False
 
     # Operations
 

@@ -244,8 +244,11 @@ def sessions_expire_at_an_idle_pod(life):
 
 @script(TOMBSTONE_TTL="10")
 def busy_pod_can_not_call_a_job(life):
-    life.add_pods(life.a)
-    life.run_job(seconds=40, is_closed=True)
+    (pod,) = life.add_pods(life.a)
+    life.deployment.run_job(seconds=40, is_closed=True)
+    for _ in range(120):  # so that each of the Job's syncs finds a difference
+        life.write(pod)
+        life.wait(0.25)
 
 
 @script()
@@ -390,7 +393,8 @@ def clock_is_set_back_while_a_pod_is_away(life):
     life.move_clock(life.a, -2 * HOUR)
     life.wait(3)
     life.correct_clock(life.a)
-    life.pass_time(300)
+    life.wait(SETTLE_SECONDS)
+    life.pass_time(400)
 
 
 @script()
