@@ -385,13 +385,14 @@ def stale_pod_gets_a_value_back_from_a_stale_new_pod(life):
 
 @script(Excuse.CLOCK_BEFORE_START_OF_MAP, Excuse.PARTITION_OUTLASTS_TOMBSTONE)
 def clock_is_set_back_while_a_pod_is_away(life):
-    one, _, _ = life.add_pods(life.a, life.a, life.b)
+    one, other, _ = life.add_pods(life.a, life.a, life.b)
     token = life.write(one)
     life.wait(SETTLE_SECONDS)
     life.pause(life.b)
     _delete_for_good(life, one, token)
     life.move_clock(life.a, -2 * HOUR)
-    life.wait(3)
+    life.begin_sync(one, other)
+    life.wait(3 * LATENCY_SECONDS)
     life.correct_clock(life.a)
     life.wait(SETTLE_SECONDS)
     life.pass_time(400)
