@@ -30,7 +30,7 @@ DNS_ADDRESS = "10.99.0.53"
 
 
 def engine_or_skip() -> None:
-    """Skip the test if it cannot run a Docker engine."""
+    """Skip the test if it cannot run a Docker engine, or lacks the Python for the base image."""
     if not all(shutil.which(program, path=_PATH) for program in ("dockerd", "docker")):
         pytest.skip("there is no Docker engine with a client (Debian: apt-get install docker.io)")
     if os.geteuid() != 0:
@@ -38,6 +38,7 @@ def engine_or_skip() -> None:
     missing = [tool for tool in ("curl", "ip", "nsenter", "setpriv", "unshare") if not shutil.which(tool, path=_PATH)]
     if missing:
         pytest.skip(f"{' and '.join(missing)} not installed (Debian: apt-get install curl iproute2 util-linux)")
+    base_image.interpreter()
 
 
 class Engine:
@@ -107,11 +108,12 @@ class Engine:
         assert result.returncode == 0, f"{command}: {result.stdout}{result.stderr}"
         return result.stdout
 
-    def import_base(self) -> None:
-        """Import the replacement of the base image under the name that the Dockerfile uses."""
-        command = ["docker", "import", "-c", f"ENV LD_LIBRARY_PATH={base_image.LIBRARIES}", "-", base_image.TAG]
+    def import_base(self, checkout: Path = ROOT) -> None:
+        """Import the replacement of the base image under the name that a checkout's Dockerfile uses."""
+        tag = base_image.tag(checkout)
+        command = ["docker", "import", "-c", f"ENV LD_LIBRARY_PATH={base_image.LIBRARIES}", "-", tag]
         importing = subprocess.Popen(command, env=self._environ, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         with importing:
             assert importing.stdin
-            base_image.write(importing.stdin)
+            base_image.write(importing.stdin, checkout)
         assert importing.returncode == 0

@@ -44,6 +44,11 @@ def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit:
     assert result.returncode == 0, result.stderr
 
 
+def test_image_has_the_python_of_the_dockerfile(engine: Engine, image: str) -> None:
+    printed = engine.run(f"docker run --rm --network none --entrypoint python {image} --version")
+    assert printed.startswith(f"Python {base_image.python_version()}.")
+
+
 def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
     assert len(REQUESTS) == 3
     for example in REQUESTS:
@@ -134,7 +139,7 @@ import importlib.util, shutil
 print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {programs} if shutil.which(p)])
 """
     assert run_python(engine, image, program) == "[] []\n"
-    in_base = run_python(engine, base_image.TAG, program)
+    in_base = run_python(engine, base_image.tag(), program)
     assert in_base == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
 
 

@@ -4,7 +4,8 @@
 
 They are today's Gossipcar, `pause`, which `machines.sh` starts in each pod, and with `--full` the previous release
 and the Go example. Today's image comes from the file `IMAGE_ARCHIVE`, if the tests of the image have written it.
-This program starts a Docker engine, so it needs root, but neither a network nor a registry.
+Each image has the Python of its own Dockerfile, which must be on the PATH, as `python3.15` for example.
+This program starts a Docker engine, so it needs root, but no registry of images.
 """
 
 import os
@@ -23,15 +24,12 @@ from tests.support.releases import RELEASES, write_release
 TAGS = {version: f"gossipcar:{version}" for version in RELEASES}
 """The image of each release. `gossipcar:latest` is today's."""
 
-PREVIOUS = [*RELEASES][-1]
-"""The version of the previous release."""
-
 PUBLISHED = f"registry.example.com/gossipcar:{__version__}"
 """Today's image under the name in the docs. It is loaded into the machines, so nothing is pulled."""
 
 PAUSE = 'FROM gossipcar:latest\nENTRYPOINT ["python", "-ISc", "import signal; signal.pause()"]\n'
 
-GOLANG = f"FROM {base_image.TAG}\nCOPY go /go\nENV GOROOT=/go GOCACHE=/tmp/go PATH=/go/bin:/bin\n"
+GOLANG = f"FROM {base_image.tag()}\nCOPY go /go\nENV GOROOT=/go GOCACHE=/tmp/go PATH=/go/bin:/bin\n"
 
 
 def build_greeter(engine: Engine, folder: Path) -> list[str]:
@@ -39,7 +37,7 @@ def build_greeter(engine: Engine, folder: Path) -> list[str]:
     go_root = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
     shutil.copytree(go_root, folder / "go", ignore=shutil.ignore_patterns("test", "testdata", "*.a"))
     (folder / "Dockerfile").write_text(GOLANG)
-    engine.run(f"docker build -t golang:1 {folder} && docker tag {base_image.TAG} busybox:1")
+    engine.run(f"docker build -t golang:1 {folder} && docker tag {base_image.tag()} busybox:1")
     builds = HELM_SETUP[1].replace(" --push", ""), GREETER[0].partition(" && ")[0]
     engine.run(" && ".join(builds))
     return [build.split()[3] for build in builds]
@@ -53,14 +51,15 @@ def main(archive: Path, releases: dict[str, str]) -> None:
         engine.run(f"docker load -i {built}" if os.path.exists(built) else "docker build -t gossipcar:latest .")
         engine.run(f"docker build -t pause:latest - <<'END'\n{PAUSE}END")
         engine.run(f"docker tag gossipcar:latest {PUBLISHED}")
+        tags = ["gossipcar:latest", PUBLISHED, "pause:latest", *releases.values()]
+        if releases:
+            tags += build_greeter(engine, Path(folder, "golang"))
         for version, tag in releases.items():
             source = Path(folder, version)
             source.mkdir()
             write_release(version, source)
-            engine.run(f"docker build --build-arg PYTHON={base_image.TAG} -t {tag} {source}")
-        tags = ["gossipcar:latest", PUBLISHED, "pause:latest", *releases.values()]
-        if releases:
-            tags += build_greeter(engine, Path(folder, "golang"))
+            engine.import_base(source)
+            engine.run(f"docker build -t {tag} {source}")
         engine.run(f"docker save -o {archive.resolve()} {' '.join(tags)}")
 
 
