@@ -3,11 +3,6 @@
 {{ include "gossipcar.container" (dict "root" . "env" dict) }}
 {{- end }}
 
-{{/* Another name for `gossipcar.sidecar`, which charts use in a Job or CronJob. */}}
-{{- define "gossipcar.jobSidecar" -}}
-{{ include "gossipcar.sidecar" . }}
-{{- end }}
-
 {{/* The sidecar of a hook. Helm runs hooks before it creates the Service, so the node must start without it. */}}
 {{- define "gossipcar.hookSidecar" -}}
 {{- $env := dict "WAIT_FOR_SUCCESSOR" "off" "BOOTSTRAP_POLICY" "best-effort" -}}
@@ -16,6 +11,7 @@
 
 {{/* The container of these templates. `root` is the chart's context, and `env` has settings that override its values. */}}
 {{- define "gossipcar.container" -}}
+{{- include "gossipcar.refuseRemovedValues" .root -}}
 {{- $values := .root.Values.gossipcar -}}
 {{- $env := dict
   "SERVICE_DNS_NAME" "$(MY_SERVICE_NAME).$(MY_POD_NAMESPACE).svc"

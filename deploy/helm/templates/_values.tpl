@@ -21,6 +21,19 @@
 {{ (kindIs "map" $image | ternary $image dict).pullPolicy | default "IfNotPresent" }}
 {{- end }}
 
+{{/* Fails the render if a value of the seed hook is set, because the seed file's keys would not follow it. */}}
+{{- define "gossipcar.refuseRemovedValues" -}}
+{{- range $name, $value := pick .Values.gossipcar "seedPrune" "seedHookPodSpec" -}}
+  {{- if not (kindIs "invalid" $value) -}}
+    {{- fail (print
+      "gossipcar." $name " was removed: delete it from your values, and list the prefixes whose keys follow the seed "
+      "file in gossipcar.managedPrefixes. With --reuse-values, add "
+      "--set gossipcar.seedPrune=null,gossipcar.seedHookPodSpec=null"
+    ) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/*
 The names under `gossipcar` that the chart doesn't know, separated by commas. The node warns about them, and has the
 same list. They don't fail the render, because a chart that has one may be running.
@@ -31,8 +44,6 @@ same list. They don't fail the render, because a chart that has one may be runni
   "managedPrefixes" "sharedObjects" "monitoringLabels" "runbookUrl" "disabledAlerts" "env" "volumeMounts" "resources"
   "securityContext"
 -}}
-{{- /* These have no effect, but are defaults of 0.15, which copied values and --reuse-values pass on. */ -}}
-{{- $known = concat $known (list "seedPrune" "seedHookPodSpec") -}}
 {{- /* Helm adds `global`. `enabled` is the usual condition, also in a parent chart, whose conditions are hidden here. */ -}}
 {{- $known = concat $known (list "global" "enabled") -}}
 {{- range $dependency := (.Chart | default dict).Dependencies -}}
@@ -42,8 +53,9 @@ same list. They don't fail the render, because a chart that has one may be runni
   {{- end -}}
 {{- end -}}
 {{- $unknown := list -}}
-{{- range $name, $_ := .Values.gossipcar -}}
-  {{- if not (has $name $known) }}{{ $unknown = append $unknown $name }}{{ end -}}
+{{- range $name, $value := .Values.gossipcar -}}
+  {{- /* A null unsets a value, and Helm may pass it on. */ -}}
+  {{- if not (or (has $name $known) (kindIs "invalid" $value)) }}{{ $unknown = append $unknown $name }}{{ end -}}
 {{- end -}}
 {{- if kindIs "map" .Values.gossipcar.image -}}
   {{- range $name, $_ := omit .Values.gossipcar.image "registry" "repository" "tag" "digest" "pullPolicy" -}}
