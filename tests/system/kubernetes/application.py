@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import subprocess
 import tempfile
 import uuid
@@ -30,6 +31,11 @@ STALLS = 500
 
 wait_until = partial(poll, pause=0.5)
 """Each look starts `kubectl`, and often a program in a pod. Without pauses, that would keep a core busy."""
+
+_TOLERATE_CORDONS = "scheduler.alpha.kubernetes.io/defaultTolerations=" + json.dumps(
+    [{"key": "node.kubernetes.io/unschedulable", "operator": "Exists", "effect": "NoSchedule"}]
+)
+"""The annotation by which a namespace's pods spread over all machines, also while another test has cordoned some."""
 
 NOTEBOOK = """
 apiVersion: v1
@@ -99,6 +105,15 @@ def kubectl(*arguments: str, text: str = "", seconds: float = 120) -> str:
     return result.stdout
 
 
+def _create_cached_namespace() -> str:
+    """Creates one of the namespaces whose names `machines.sh` caches, and returns its name."""
+    for number in random.sample(range(100), 10):
+        with suppress(AssertionError):  # another test has this one
+            kubectl("create", "namespace", name := f"cached-{number}")
+            return name
+    raise AssertionError("kubectl can create no namespace cached-N")
+
+
 def manifest(release: str = "") -> list[Document]:
     """Return the documents of `k8s-deploy.yaml`, with `shop.py` as the application."""
     if release:
@@ -122,13 +137,20 @@ def manifest(release: str = "") -> list[Document]:
 class Application:
     """The application. A context manager: leaving it deletes the namespace."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, obeys_cordons: bool = False, has_dns_cache: bool = False) -> None:
+        """With `has_dns_cache`, the DNS server caches the namespace's names for 30 s, as in most clusters."""
         self.namespace = f"{name}-{uuid.uuid4().hex[:4]}"  # the last one with this name may still be on its way out
+        self._obeys_cordons, self._has_dns_cache = obeys_cordons, has_dns_cache
         self._begin = self._checked = 0
         """The number of notes before the current map, and of those that were checked."""
 
     def __enter__(self) -> Application:
-        kubectl("create", "namespace", self.namespace)
+        if self._has_dns_cache:
+            self.namespace = _create_cached_namespace()
+        else:
+            kubectl("create", "namespace", self.namespace)
+        if not self._obeys_cordons:
+            kubectl("annotate", "namespace", self.namespace, _TOLERATE_CORDONS)
         notebook = list(yaml.safe_load_all(NOTEBOOK))
         notebook[-1]["spec"]["containers"][0]["command"] = ["python", "-c", PROGRAM, "notebook"]
         self._apply(notebook)
@@ -164,6 +186,12 @@ class Application:
     def wait(self) -> None:
         """Wait until the last change has reached all pods."""
         self.run("rollout", "status", f"deployment/{NAME}", "--timeout=240s", seconds=250)
+
+    def drain(self, machine: str, selector: str) -> None:
+        """Drains a machine of the selected pods. They get a label first, because a drain ignores the namespace."""
+        label = f"drained={self.namespace}"
+        self.run("label", "pods", "-l", selector, "--overwrite", label)
+        self.run("drain", machine, f"--pod-selector={label}", "--ignore-daemonsets", seconds=240)
 
     def pods(self) -> list[Document]:
         """Return the running pods."""

@@ -1,5 +1,9 @@
-"""The cluster of the tests, and an application in it. CONTRIBUTING.md says how to start one."""
+"""The cluster of the tests, and an application in it. CONTRIBUTING.md says how to start one.
 
+`sharing.py` says which tests run at once.
+"""
+
+import json
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tests.system.kubernetes.application import Application, kubectl
-from tests.system.kubernetes.faults import switch_dns_cache
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -34,8 +37,9 @@ def application(cluster_script: str, request: pytest.FixtureRequest) -> Iterator
 
 
 @pytest.fixture
-def dns_cache(cluster_script: str) -> Iterator[None]:
-    """Lets the DNS server cache its answers for 30 s, as in most clusters."""
-    switch_dns_cache(cluster_script, "on")
-    yield
-    switch_dns_cache(cluster_script, "off")
+def machines() -> Iterator[list[str]]:
+    """The machines that run pods. A test may cordon them, if it has the marker `CORDONS`."""
+    found = json.loads(kubectl("get", "nodes", "-l", "!node-role.kubernetes.io/control-plane", "-o", "json"))
+    names = [machine["metadata"]["name"] for machine in found["items"]]
+    yield names
+    kubectl("uncordon", *names)

@@ -1,8 +1,13 @@
-"""Faults of the cluster: a machine without power, a partition, and no DNS."""
+"""Faults of the cluster: a machine without power, a partition, and no DNS.
+
+A partition affects one pod. The other faults affect all namespaces, so their tests need the marker `alone`.
+"""
 
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+from tests.system.kubernetes.application import Document
 
 
 def switch_dns(script: str, state: str) -> None:
@@ -15,16 +20,12 @@ def switch(script: str, state: str, machine: str) -> None:
     subprocess.run([script, state, machine], check=True, timeout=60)
 
 
-def switch_dns_cache(script: str, state: str) -> None:
-    """Lets the cluster's DNS server cache its answers for 30 s (`on`), or ends that (`off`)."""
-    subprocess.run([script, "cache", state], check=True, timeout=60)
-
-
 @contextmanager
-def partition(script: str, machine: str) -> Iterator[None]:
-    """During the block, the sidecars on a machine reach no others. Their probes still pass."""
-    subprocess.run([script, "cut", machine], check=True, timeout=60)
+def partition(script: str, pod: Document) -> Iterator[None]:
+    """During the block, a pod's sidecar neither reaches others, nor they it. Its probes still pass."""
+    place = pod["spec"]["nodeName"], pod["status"]["podIP"]
+    subprocess.run([script, "cut", *place], check=True, timeout=60)
     try:
         yield
     finally:
-        subprocess.run([script, "repair", machine], check=True, timeout=60)
+        subprocess.run([script, "repair", *place], check=True, timeout=60)

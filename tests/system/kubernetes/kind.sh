@@ -19,19 +19,23 @@ END
 load() { kind load image-archive --name $NAME "$1"; }
 off() { docker kill "$1"; }
 on() { docker start "$1"; }
-peer_port_rule() { docker exec "$2" iptables "$1" FORWARD -p tcp -m multiport --ports 46747 -j DROP; }
+peer_port_rules() {
+    local end
+    for end in --source --destination; do
+        docker exec "$2" iptables --wait "$1" FORWARD "$end" "$3" -p tcp -m multiport --ports 46747 -j DROP
+    done
+}
 dns() {
     local replicas=2 kubectl=(kubectl --kubeconfig "$KUBECONFIG" -n kube-system)
     [ "$1" = on ] || replicas=0
     "${kubectl[@]}" scale deployment/coredns --replicas=$replicas
     [ "$1" = on ] || "${kubectl[@]}" wait --for=delete pod -l k8s-app=kube-dns --timeout=50s
 }
-cache() { :; } # kind's DNS server keeps its own configuration
 down() { kind delete cluster --name $NAME --kubeconfig "$KUBECONFIG"; }
 
 case ${1:-} in
-    cut) peer_port_rule -I "$2" ;;
-    repair) peer_port_rule -D "$2" ;;
-    up | load | off | on | dns | cache | down) "$@" ;;
+    cut) peer_port_rules -I "$2" "$3" ;;
+    repair) peer_port_rules -D "$2" "$3" ;;
+    up | load | off | on | dns | down) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$0" ;;
 esac

@@ -1,15 +1,14 @@
 #!/usr/bin/env bash
 # Starts Kubernetes on this computer, without a registry or a virtual machine. For tests only. It needs root, cgroup v1,
 # micromamba, and from Debian containerd, runc, iptables and iproute2.
-#     machines.sh up            start a cluster of three machines, m1 to m3, and print the path of its kubeconfig
-#     machines.sh load FILE     load an archive of `docker save` into all machines
-#     machines.sh off NAME      cut the power of a machine
-#     machines.sh on NAME       start it again
-#     machines.sh cut NAME      drop the peer port's traffic from and to a machine's pods
-#     machines.sh repair NAME   let it pass again
-#     machines.sh dns off|on    freeze the DNS server, so that lookups time out, or let it continue
-#     machines.sh cache on|off  let the DNS server cache answers for 30 s, or end that
-#     machines.sh down          stop everything
+#     machines.sh up              start a cluster of three machines, m1 to m3, and print the path of its kubeconfig
+#     machines.sh load FILE       load an archive of `docker save` into all machines
+#     machines.sh off NAME        cut the power of a machine
+#     machines.sh on NAME         start it again
+#     machines.sh cut NAME IP     drop the peer port's traffic from and to one pod of a machine
+#     machines.sh repair NAME IP  let it pass again
+#     machines.sh dns off|on      freeze the DNS server, so that lookups time out, or let it continue
+#     machines.sh down            stop everything
 # Each "machine" has its own processes, mounts and network. So pods cross a network, and a machine can fail by itself.
 # Its folder is $KUBERNETES_FOLDER, /tmp/gossipcar-kubernetes by default, and not below /var.
 # The programs in it stay for the next start.
@@ -86,7 +85,7 @@ users: [{name: u, user: {token: $TOKEN}}]
 contexts: [{name: c, context: {cluster: c, user: u}}]
 current-context: c
 END
-    # Like that of kubeadm, so names have a TTL of 30 s
+    # Like that of kubeadm, so names have a TTL of 30 s. Only the namespaces cached-N have its cache (application.py).
     cat >"$FOLDER/Corefile" <<END
 cluster.local {
   errors
@@ -95,6 +94,7 @@ cluster.local {
     pods insecure
     ttl 30
   }
+  cache 30 $(echo cached-{0..99}.svc.cluster.local)
   loadbalance
 }
 . {
@@ -118,6 +118,7 @@ _control_plane() { # process 1 of the cluster
     start etcd etcd --data-dir "$FOLDER/etcd" --unsafe-no-fsync
     start apiserver kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=$API --advertise-address=$API \
         --cert-dir="$FOLDER/certs" --token-auth-file="$FOLDER/certs/tokens" --authorization-mode=RBAC \
+        --enable-admission-plugins=PodTolerationRestriction \
         --allow-privileged --service-cluster-ip-range=10.96.0.0/16 --kubelet-preferred-address-types=InternalIP \
         --service-account-issuer=https://kubernetes.default.svc \
         --service-account-signing-key-file="$FOLDER/certs/sa.key" --service-account-key-file="$FOLDER/certs/sa.pub"
@@ -147,12 +148,6 @@ dns() {
     local signal=CONT
     [ "$1" = on ] || signal=STOP
     in_cluster -p bash -c "kill -$signal $(cat "$FOLDER/log/dns.pid")" # an ID in the cluster's PID namespace
-}
-
-cache() {
-    sed -i '/^  cache 30$/d' "$FOLDER/Corefile"
-    [ "$1" = off ] || sed -i 's/^  loadbalance$/  cache 30\n&/' "$FOLDER/Corefile"
-    in_cluster -p bash -c "kill -USR1 $(cat "$FOLDER/log/dns.pid")" # CoreDNS reads its file again
 }
 
 _power() { # runs in the cluster's namespaces
@@ -261,13 +256,17 @@ down() {
     rm -rf "$FOLDER"/{m[1-9],etcd,pid,log,certs,kubeconfig,Corefile}
 }
 
-peer_port_rule() { # peer_port_rule -I|-D NAME
-    nsenter -t "$(cat "$FOLDER/$2/pid")" -n iptables "$1" FORWARD -p tcp -m multiport --ports 46747 -j DROP
+peer_port_rules() { # peer_port_rules -I|-D NAME IP
+    local end
+    for end in --source --destination; do
+        nsenter -t "$(cat "$FOLDER/$2/pid")" -n \
+            iptables --wait "$1" FORWARD "$end" "$3" -p tcp -m multiport --ports 46747 -j DROP
+    done
 }
 
 case ${1:-} in
-    cut) peer_port_rule -I "$2" ;;
-    repair) peer_port_rule -D "$2" ;;
-    up | load | off | on | dns | cache | down | _control_plane | _power | _machine) "$@" ;;
+    cut) peer_port_rules -I "$2" "$3" ;;
+    repair) peer_port_rules -D "$2" "$3" ;;
+    up | load | off | on | dns | down | _control_plane | _power | _machine) "$@" ;;
     *) sed -n '2,/^set/{/^#/p}' "$SELF" ;;
 esac

@@ -1,6 +1,6 @@
 """The block of docs/install/kubernetes.md keeps sessions, and one winner per lock, through what clusters do to pods.
 
-Each disruption happens `DISRUPTION_ROUNDS` times, five by default.
+Each disruption happens `DISRUPTION_ROUNDS` times, three by default, so once for each machine.
 """
 
 import json
@@ -17,11 +17,14 @@ import yaml
 from tests.packaging.manifests.documented import BLOCK_PROOF, BLOCK_SETUP, EXAMPLE, paste_block
 from tests.packaging.manifests.manifest import KUSTOMIZE
 from tests.packaging.manifests.rules import quantity
-from tests.support.releases import write_release
+from tests.support.releases import PREVIOUS_RELEASE, write_release
 from tests.system.kubernetes.application import NAME, PROGRAM, SELECTOR, Application, kubectl, wait_until
-from tests.system.kubernetes.images import PREVIOUS, PUBLISHED, TAGS
+from tests.system.kubernetes.images import PUBLISHED, TAGS
+from tests.system.kubernetes.sharing import CORDONS, FILLS_A_MAP
 
-ROUNDS = range(int(os.environ.get("DISRUPTION_ROUNDS", "5")))
+pytestmark = pytest.mark.independent
+
+ROUNDS = range(int(os.environ.get("DISRUPTION_ROUNDS", "3")))
 
 FILL = """
 import socket, urllib.request
@@ -79,8 +82,8 @@ def apply_block(application, workload):
 
 
 @contextmanager
-def installed(name, workload):
-    with Application(name) as application:
+def installed(name, workload, obeys_cordons=False):
+    with Application(name, obeys_cordons=obeys_cordons) as application:
         application.shell(BLOCK_SETUP[1])
         apply_block(application, workload)
         application.write_old_keys()
@@ -98,22 +101,12 @@ def assert_map_was_kept(application):
     application.assert_confirmed_writes_are_in(application.pod_names())
 
 
-@pytest.fixture
-def machines():
-    """The machines that run pods. A test may cordon them."""
-    found = json.loads(kubectl("get", "nodes", "-l", "!node-role.kubernetes.io/control-plane", "-o", "json"))
-    names = [machine["metadata"]["name"] for machine in found["items"]]
-    yield names
-    kubectl("uncordon", *names)
-
-
 def drain(application, machines):
     """Drains the machine that has all pods, and lets all replacements start on the next one."""
     (machine,) = {pod["spec"]["nodeName"] for pod in application.pods()}
     before = application.pod_names()
     kubectl("uncordon", machines[machines.index(machine) - 1])
-    selector = f"--pod-selector=gossipcar={NAME}-peers"
-    application.run("drain", machine, selector, "--ignore-daemonsets", seconds=240)
+    application.drain(machine, f"gossipcar={NAME}-peers")
     assert not {*before} & {*application.pod_names()}
 
 
@@ -143,9 +136,11 @@ def test_proof_in_the_manual_works_in_a_pod_that_runs_as_root(tmp_path):
 
 
 @pytest.mark.release
+@pytest.mark.early
+@CORDONS
 def test_drain_of_the_machine_with_all_pods(machines):
     kubectl("cordon", *machines[1:])
-    with installed("drain", deployment(replicas=3)) as application:
+    with installed("drain", deployment(replicas=3), obeys_cordons=True) as application:
         job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "report"}}
         job["spec"] = {"template": {"metadata": {"labels": {}}, "spec": {"restartPolicy": "Never"}}}
         job["spec"]["template"]["spec"]["containers"] = [{"name": "app", "image": PUBLISHED, "args": ["--version"]}]
@@ -157,6 +152,8 @@ def test_drain_of_the_machine_with_all_pods(machines):
 
 
 @pytest.mark.release
+@pytest.mark.early
+@CORDONS
 def test_drain_ends_and_keeps_the_map_while_a_worker_or_the_whole_application_crashes(machines):
     def crash_loops(selector):
         pods = json.loads(application.run("get", "pods", "-l", selector, "-o", "json"))["items"]
@@ -173,7 +170,7 @@ def test_drain_ends_and_keeps_the_map_while_a_worker_or_the_whole_application_cr
     worker["spec"]["template"]["metadata"]["labels"] = {"app": "worker"}
     worker["spec"]["template"]["spec"]["containers"][0]["command"][-1] = "raise SystemExit(1)"
     kubectl("cordon", *machines[1:])
-    with installed("crash", web) as application:
+    with installed("crash", web, obeys_cordons=True) as application:
         application.run("apply", "-f", "-", text=json.dumps(paste_block(worker, NAME)[0]))
         wait_until(lambda: crash_loops("app=worker"), 120, "the worker's crashes")
         drain(application, machines)
@@ -199,15 +196,20 @@ def test_all_pods_are_deleted_at_once():
 
 @pytest.mark.parametrize("shutdown_seconds", [0, 26], ids=["quick application", "slow application"])
 @pytest.mark.release
+@pytest.mark.early
+@CORDONS
 def test_eviction_of_a_single_replica(machines, shutdown_seconds):
     kubectl("cordon", *machines[1:])
-    with installed("single", deployment(replicas=1, shutdown_seconds=shutdown_seconds)) as application:
+    with installed(
+        "single", deployment(replicas=1, shutdown_seconds=shutdown_seconds), obeys_cordons=True
+    ) as application:
         for _ in ROUNDS:
             drain(application, machines)
             assert_map_was_kept(application)
 
 
 @pytest.mark.release
+@pytest.mark.alone
 def test_drain_of_the_only_pod_keeps_its_sessions_beside_a_full_cache_of_small_values(machines):
     """A slow machine can't copy this map in the default 30 s, so the grace period is 120 s, as the manual advises.
 
@@ -218,7 +220,7 @@ def test_drain_of_the_only_pod_keeps_its_sessions_beside_a_full_cache_of_small_v
     sidecar_env(documents).append({"name": "CACHE_PREFIXES", "value": "cache/"})
     sidecar_env(documents).append({"name": "STOP_SECONDS", "value": "115"})
     documents[0]["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 120
-    with Application("small-values") as application:
+    with Application("small-values", obeys_cordons=True) as application:
         application.shell(BLOCK_SETUP[1])
         application.run("apply", "-f", "-", text=yaml.safe_dump_all(documents))
         application.wait()
@@ -249,6 +251,8 @@ def test_sorted_env_stalls_the_rollout_until_it_is_undone():
 
 
 @pytest.mark.release
+@pytest.mark.early
+@FILLS_A_MAP
 def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_its_memory_request():
     def metrics(pod):
         text = application.in_pod(pod, METRICS)
@@ -291,18 +295,18 @@ def test_previous_release_keeps_its_map_through_an_update_its_undo_and_the_move_
         (tmp_path / "kustomization.yaml").write_text(yaml.safe_dump(kustomization))
         application.run("apply", "-k", str(tmp_path))
 
-    write_release(PREVIOUS, tmp_path, "deploy/kustomize")
+    write_release(PREVIOUS_RELEASE, tmp_path, "deploy/kustomize")
     (tmp_path / "deployment.yaml").write_text(yaml.safe_dump(deployment(replicas=3)))
     with Application("move") as application:
         application.shell(BLOCK_SETUP[1])
-        apply_components(tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS])
+        apply_components(tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS_RELEASE])
         application.wait()
         application.write_old_keys()
         for step in (
             lambda: apply_components(KUSTOMIZE, "gossipcar:latest"),
             lambda: application.run("rollout", "undo", f"deployment/{NAME}"),
             lambda: apply_block(application, deployment(replicas=3)),
-            lambda: application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS]}"),
+            lambda: application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS_RELEASE]}"),
         ):
             before = application.pod_names()
             step()

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.system.kubernetes.application import NAME, SELECTOR, Application, Document, wait_until
+from tests.system.kubernetes.sharing import CORDONS, FILLS_A_MAP
 
 
 @pytest.mark.release
@@ -43,14 +44,17 @@ def test_deleted_pod(application: Application) -> None:
 
 
 @pytest.mark.release
-def test_drained_machine(application: Application) -> None:
-    machine = application.pods()[0]["spec"]["nodeName"]
-    try:
-        application.run("drain", machine, f"--pod-selector={SELECTOR}", "--ignore-daemonsets")
+@pytest.mark.independent
+@pytest.mark.usefixtures("machines")
+@CORDONS
+def test_drained_machine() -> None:
+    with Application("drained", obeys_cordons=True) as application:
+        application.apply()
+        application.wait()
+        application.write_old_keys()
+        application.drain(application.pods()[0]["spec"]["nodeName"], SELECTOR)
         application.wait()
         application.assert_nobody_noticed()
-    finally:
-        application.run("uncordon", machine)
 
 
 @pytest.mark.release
@@ -68,6 +72,7 @@ def test_pods_share_their_writes_when_the_deployment_is_applied_again(applicatio
 
 
 @pytest.mark.release
+@pytest.mark.independent
 def test_changed_peer_secret(cluster_script: str) -> None:
     """`docs/operate/security.md#peer-secrets` has these steps: nodes sign with the first line, and accept all."""
 
@@ -103,6 +108,8 @@ def test_changed_peer_secret(cluster_script: str) -> None:
 
 
 @pytest.mark.release
+@pytest.mark.independent
+@FILLS_A_MAP
 def test_session_is_at_the_next_pod_during_a_rollout(cluster_script: str) -> None:
     """Writes wait for all pods. So the next request may go to any pod, also to one that has just started."""
 

@@ -10,6 +10,8 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Install
 
+pytestmark = pytest.mark.independent
+
 EITHER_SERVICE = pytest.mark.parametrize("listed", ["all pods", "ready pods"])
 
 STALL_SECONDS = 50

@@ -10,9 +10,7 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.faults import partition
 from tests.system.kubernetes.installs import Block
 
-pytestmark = pytest.mark.release
-
-MACHINES = ("m1", "m2", "m3")
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 
 def stat(application, pod, name):
@@ -26,13 +24,11 @@ def test_sessions_that_another_pod_deletes_in_a_partition_are_gone_after_it(clus
         install = Block(application, "shop")
         install.apply()
         install.wait()
-        writer, deleter, *_ = {
-            pod["spec"]["nodeName"]: pod["metadata"]["name"] for pod in install.running_pods()
-        }.values()
+        writer, deleter, _ = install.pod_names()
         sessions = []
         with ExitStack() as policy:
-            for machine in MACHINES:
-                policy.enter_context(partition(cluster_script, machine))
+            for pod in install.running_pods():
+                policy.enter_context(partition(cluster_script, pod))
             end = time.monotonic() + 60
             while time.monotonic() < end:
                 batch = [f"session-{len(sessions) + number}" for number in range(5)]

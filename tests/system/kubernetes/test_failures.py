@@ -52,6 +52,7 @@ def test_killed_sidecar_copies_the_map_again(application: Application) -> None:
     application.assert_nobody_noticed(except_in=[name])
 
 
+@pytest.mark.alone
 def test_machine_without_power(application: Application, cluster_script: str) -> None:
     notebook = json.loads(application.run("get", "pod", "notebook", "-o", "json"))["spec"]["nodeName"]
     pods = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in application.pods()}

@@ -26,7 +26,7 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Install, replace_application
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 UPGRADE, ROLL_BACK = (command.partition(" #")[0] for command in commands(HELM_PAGE, "helm rollback"))
 FIRST = {"flags/beta": "on", "flags/limit": 20, "flags/old": "on"}
@@ -115,6 +115,7 @@ def test_with_helm_and_a_config_map_that_has_one_key_for_each_flag(tmp_path):
         shop.check("a change", SECOND)
 
 
+@pytest.mark.early
 def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_release(tmp_path):
     copy_idle_chart(tmp_path)
     template = tmp_path / "templates" / "deployment.yaml"
@@ -149,6 +150,7 @@ def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_rele
         shop.check("a failed release", FIRST, seconds=150)
 
 
+@pytest.mark.early
 def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(["python", "-c", CRASH]))
     with Application("flags") as application:
@@ -171,6 +173,7 @@ def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
             assert report.endswith("nothing is wrong\n")
 
 
+@pytest.mark.early
 def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises_the_gauge(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(IDLE))
     template = parse(deployment_with(["python", "-c", "pass"]))[0]["spec"]["template"]

@@ -10,7 +10,7 @@ from tests.packaging.manifests.documented import EXAMPLE_CHART, GREETER, HELM, H
 from tests.system.kubernetes.application import Application, kubectl, wait_until
 from tests.system.kubernetes.installs import Install
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 GET = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=60).read().decode(), end='')"
 

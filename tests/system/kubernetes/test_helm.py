@@ -1,6 +1,6 @@
 """The life of a Helm release by the manual's commands. The flags follow the file, and the sessions stay.
 
-The release begins with the library chart and the seed hook of 0.15.
+The release begins with the library chart and the image of the previous release.
 """
 
 import shutil
@@ -14,13 +14,12 @@ from tests.packaging.manifests.documented import (
     BLOCK_SETUP,
     HELM,
     HELM_FLAGS,
-    HELM_HOOK,
     HELM_PAGE,
     commands,
     copy_example_chart,
     edit,
 )
-from tests.support.releases import write_release
+from tests.support.releases import PREVIOUS_RELEASE, write_release
 from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED, TAGS
 from tests.system.kubernetes.installs import Install
@@ -36,10 +35,8 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
     chart, library = tmp_path / "shop", tmp_path / "shop" / "charts" / "gossipcar"
     values, flags = chart / "values.yaml", chart / "flags.json"
     copy_example_chart(chart)
-    edit(values, PUBLISHED, TAGS["0.15.0"])
-    edit(values, "managedPrefixes", "seedPrune")
-    (chart / "templates" / "flags.yaml").write_text(HELM_HOOK)
-    write_release("0.15.0", tmp_path, "deploy/helm")
+    edit(values, PUBLISHED, TAGS[PREVIOUS_RELEASE])
+    write_release(PREVIOUS_RELEASE, tmp_path, "deploy/helm")
     shutil.rmtree(library)
     shutil.copytree(tmp_path / "deploy" / "helm", library)
 
@@ -70,11 +67,7 @@ def test_flags_follow_the_file_and_nobody_is_logged_out(tmp_path):
 
         shutil.rmtree(library)
         shutil.copytree(HELM, library)
-        edit(values, TAGS["0.15.0"], PUBLISHED)
-        refusal = application.shell("helm upgrade blue . --wait 2>&1 || true", chart)
-        assert "gossipcar.seedHook was removed: set gossipcar.managedPrefixes" in refusal
-        edit(values, "seedPrune", "managedPrefixes")
-        (chart / "templates" / "flags.yaml").unlink()
+        edit(values, TAGS[PREVIOUS_RELEASE], PUBLISHED)
         run(BLOCK_SETUP[1])  # a deploy script repeats it
         run(UPGRADE)
         check("blue", "20")

@@ -17,10 +17,10 @@ from tests.packaging.manifests.documented import (
 )
 from tests.packaging.manifests.manifest import KUSTOMIZE, helm
 from tests.support.nodes import ROOT
-from tests.support.releases import write_release
+from tests.support.releases import PREVIOUS_RELEASE, write_release
 from tests.system.kubernetes.application import NAME, Application, manifest, wait_until
 from tests.system.kubernetes.faults import switch_dns
-from tests.system.kubernetes.images import PREVIOUS, PUBLISHED, TAGS
+from tests.system.kubernetes.images import PUBLISHED, TAGS
 from tests.system.kubernetes.installs import Install
 
 pytestmark = pytest.mark.release
@@ -152,6 +152,7 @@ spec:
 """
 
 
+@pytest.mark.independent
 def test_two_helm_releases_with_a_hook_have_separate_maps(tmp_path):
     chart = copy_example_chart(tmp_path)
     edit(tmp_path / "values.yaml", "replicas: 3", "replicas: 2")
@@ -172,6 +173,7 @@ def test_two_helm_releases_with_a_hook_have_separate_maps(tmp_path):
         application.run("get", "service", "red-shop-peers")
 
 
+@pytest.mark.independent
 def test_evicting_the_old_pods_of_a_stalled_rollout_leaves_no_deadlock(tmp_path):
     with Application("stalled") as application:
         namespace = Namespace(application, tmp_path)
@@ -229,6 +231,7 @@ def test_node_in_another_namespace_can_neither_read_nor_write(namespace):
     assert [namespace.redis(pod, "GET foreign") for pod in namespace.pods("shop")] == [MISSING, MISSING]
 
 
+@pytest.mark.alone
 def test_rollout_stalls_while_dns_is_away_and_keeps_the_map(namespace, cluster_script):
     old_pods = set(namespace.pods("shop"))
     switch_dns(cluster_script, "off")
@@ -267,10 +270,11 @@ def apply_components(application, folder, kustomize, image, *components):
     application.wait()
 
 
+@pytest.mark.independent
 def test_previous_release_keeps_its_map_through_an_update_rollbacks_and_a_new_secret(cluster_script, tmp_path):
-    write_release(PREVIOUS, tmp_path, "deploy/kustomize")
+    write_release(PREVIOUS_RELEASE, tmp_path, "deploy/kustomize")
     with Application("update") as application:
-        apply_components(application, tmp_path, tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS], "sidecar")
+        apply_components(application, tmp_path, tmp_path / "deploy" / "kustomize", TAGS[PREVIOUS_RELEASE], "sidecar")
         application.write_old_keys()
 
         apply_components(application, tmp_path, KUSTOMIZE, "gossipcar:latest", "sidecar")
@@ -284,6 +288,6 @@ def test_previous_release_keeps_its_map_through_an_update_rollbacks_and_a_new_se
             apply_components(application, tmp_path, KUSTOMIZE, "gossipcar:latest", "sidecar", component)
             application.assert_nobody_noticed()
 
-        application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS]}")
+        application.run("set", "image", f"deployment/{NAME}", f"gossipcar={TAGS[PREVIOUS_RELEASE]}")
         application.wait()
         application.assert_nobody_noticed()

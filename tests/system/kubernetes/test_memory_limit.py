@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.system.kubernetes.application import Application, Document
+from tests.system.kubernetes.sharing import FILLS_A_MAP
 
 WRITE_SESSIONS = """
 import socket
@@ -19,6 +20,8 @@ for start in range(0, 100_000, 500):
 
 
 @pytest.mark.release
+@pytest.mark.independent
+@FILLS_A_MAP
 def test_pods_with_192_mebibytes_warn_and_survive_with_the_advised_setting(cluster_script: str) -> None:
     def trim(deployment: Document, store_bytes: str = "64Mi") -> None:
         node = deployment["spec"]["template"]["spec"]["initContainers"][0]

@@ -15,7 +15,7 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.installs import Block, Chart
 from tests.system.kubernetes.prometheus import running_prometheus
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.early]
 
 SESSIONS = 100_000
 CREATE_TLS_SECRET = TLS_SETUP.splitlines()[-1]

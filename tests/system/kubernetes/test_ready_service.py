@@ -14,7 +14,7 @@ from tests.system.kubernetes.faults import partition, switch
 from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Block, Chart
 
-pytestmark = [pytest.mark.release, pytest.mark.usefixtures("dns_cache")]
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 MACHINES = ("m1", "m2", "m3")
 
@@ -38,7 +38,7 @@ def wait_until_silent_peers_are_noticed(application, pods):
 
 @pytest.mark.parametrize("kind", ["block", "chart"])
 def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_session(kind, cluster_script, tmp_path):
-    with Application("policy") as application:
+    with Application("policy", has_dns_cache=True) as application:
         application.shell(BLOCK_SETUP[1])
         install = Block(application, "shop") if kind == "block" else Chart(application, "shop", tmp_path)
         install.apply()
@@ -48,8 +48,8 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
         wait_for_ready_list(application, install)
         assert application.doctor(old[0]) == (0, ["nothing is wrong"])
         with ExitStack() as policy:
-            for machine in MACHINES:
-                policy.enter_context(partition(cluster_script, machine))
+            for pod in install.running_pods():
+                policy.enter_context(partition(cluster_script, pod))
                 wait_until_silent_peers_are_noticed(application, old)
             application.run("rollout", "restart", f"deployment/{install.name}")
             wait_until(lambda: sum("running" in sidecar_of(pod)["state"] for pod in install.running_pods()) == 4, 90)
@@ -74,7 +74,7 @@ def test_rollout_stalls_while_the_peer_port_is_closed_and_then_keeps_each_sessio
 
 def test_pod_without_a_sidecar_is_named_and_the_runbook_brings_the_application_back():
     (remedy,) = re.findall(r"kubectl set env .*READY_DNS_NAME-", (ROOT / "docs/runbook.md").read_text())
-    with Application("label") as application:
+    with Application("label", has_dns_cache=True) as application:
         application.shell(BLOCK_SETUP[1])
         program = "python", "-c", "import signal; signal.pause()"
         application.run(
@@ -102,7 +102,7 @@ def test_first_rollout_with_the_sidecar_does_not_wait_for_the_pods_without_it():
         template["spec"]["containers"][0]["command"] = ["python", "-c", "import signal; signal.pause()"]
         template["spec"]["terminationGracePeriodSeconds"] = 1
 
-    with Application("first") as application:
+    with Application("first", has_dns_cache=True) as application:
         application.apply(change=remove_sidecar)
         application.wait()
         application.apply()
@@ -112,8 +112,9 @@ def test_first_rollout_with_the_sidecar_does_not_wait_for_the_pods_without_it():
             assert "lists as ready" not in log
 
 
+@pytest.mark.alone
 def test_machine_that_returns_alone_after_a_power_cut_serves_within_two_minutes(cluster_script):
-    with Application("power") as application:
+    with Application("power", has_dns_cache=True) as application:
         application.shell(BLOCK_SETUP[1])
         install = Block(application, "shop")
         install.apply()

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.support.releases import PREVIOUS_RELEASE
 from tests.system.kubernetes.application import NAME, Application
-from tests.system.kubernetes.images import PREVIOUS
 
 pytestmark = pytest.mark.release
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.release
 def application(cluster_script: str) -> Iterator[Application]:
     """Three pods with the manifest and the image of the previous release."""
     with Application("previous") as application:
-        application.apply(PREVIOUS)
+        application.apply(PREVIOUS_RELEASE)
         application.wait()
         application.write_old_keys()
         yield application
@@ -35,5 +35,5 @@ def test_apply_todays_manifest_and_undo(application: Application) -> None:
 def test_set_todays_image_and_apply_the_releases_manifest(application: Application) -> None:
     application.run("set", "image", f"deployment/{NAME}", "gossipcar=gossipcar:latest")
     assert_nobody_notices_rollout(application)
-    application.apply(PREVIOUS)
+    application.apply(PREVIOUS_RELEASE)
     assert_nobody_notices_rollout(application)

@@ -8,8 +8,9 @@ from tests.packaging.manifests.documented import BLOCK_SETUP
 from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.faults import partition
 from tests.system.kubernetes.installs import Chart
+from tests.system.kubernetes.sharing import FILLS_A_MAP
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent, FILLS_A_MAP]
 
 FILL = """
 import itertools
@@ -68,13 +69,12 @@ def test_memory_holds_through_a_partition_and_a_rollout(cluster_script, tmp_path
         install = Chart(application, "shop", tmp_path, "--set=gossipcar.mapSize=4Mi")
         install.apply()
         install.wait()
-        first, *others = install.running_pods()
-        second = next(pod for pod in others if pod["spec"]["nodeName"] != first["spec"]["nodeName"])
+        first, second, _ = install.running_pods()
         resources = first["spec"]["initContainers"][0]["resources"]
         assert (resources["requests"]["memory"], resources["limits"]["memory"]) == ("56Mi", "152Mi")
         measure("empty")
 
-        with partition(cluster_script, first["spec"]["nodeName"]):
+        with partition(cluster_script, first):
             count = fill(first, "a") + fill(second, "b")
             assert measure("full") <= request_mib
         wait_until(lambda: have_keys(count), 240, "the keys of both sides")

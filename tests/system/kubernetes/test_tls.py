@@ -6,7 +6,7 @@ from tests.packaging.manifests.documented import BLOCK_SETUP, TLS_SETUP
 from tests.system.kubernetes.application import Application
 from tests.system.kubernetes.installs import Block, Chart
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 
 @pytest.mark.parametrize("kind", ["block", "chart"])

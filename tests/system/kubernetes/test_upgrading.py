@@ -21,12 +21,12 @@ from tests.packaging.manifests.documented import (
     with_generated_flags,
 )
 from tests.support.nodes import ROOT
-from tests.support.releases import write_release
+from tests.support.releases import PREVIOUS_RELEASE, write_release
 from tests.system.kubernetes.application import Application, wait_until
-from tests.system.kubernetes.images import PREVIOUS, PUBLISHED, TAGS
+from tests.system.kubernetes.images import PUBLISHED, TAGS
 from tests.system.kubernetes.installs import APP, Install, replace_application
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 UPGRADING = text_of("operate/upgrading")
 UPGRADE, ROLL_BACK = (re.search(f"`(helm {verb} .*?)`", UPGRADING)[1] for verb in ("upgrade", "rollback"))
@@ -50,7 +50,7 @@ class Shop:
         self._application.write_old_keys(self._install.pod_names())
         assert {*self._install.redis(*(f"SETEX session:{number} 3600 ann" for number in SESSIONS))} == {"+OK"}
         self._application.shell(PUT.replace("/shop", f"/{self._install.name}"))
-        self._check(TAGS[PREVIOUS])
+        self._check(TAGS[PREVIOUS_RELEASE])
 
     def roll_out(self, command, image):
         """Logs one user out, runs the command, and checks the map in the new pods."""
@@ -77,30 +77,29 @@ class Shop:
 def test_with_helm(tmp_path):
     clone, chart = tmp_path / "clone", tmp_path / "shop"
     clone.mkdir()
-    write_release(PREVIOUS, clone, "deploy/helm", "examples/helm")
+    write_release(PREVIOUS_RELEASE, clone, "deploy/helm", "examples/helm")
     with Application("upgrade") as application:
         application.shell("helm dependency update examples/helm", clone)
         shutil.copytree(clone / "examples" / "helm", chart)
         edit(chart / "Chart.yaml", "name: greeter", "name: shop")
-        edit(chart / "values.yaml", f"registry.example.com/gossipcar:{PREVIOUS}", TAGS[PREVIOUS])
+        edit(chart / "values.yaml", f"registry.example.com/gossipcar:{PREVIOUS_RELEASE}", TAGS[PREVIOUS_RELEASE])
         edit(chart / "values.yaml", "# REDIS_PORT", "REDIS_PORT")
         (chart / "flags.json").write_text('{"flags/beta": true, "flags/limit": 20}')
         replace_application(chart, APP)
         shop = Shop(application, "live-shop", chart)
         shop.start("helm install live . --wait")
 
-        edit(chart / "values.yaml", TAGS[PREVIOUS], PUBLISHED)
+        edit(chart / "values.yaml", TAGS[PREVIOUS_RELEASE], PUBLISHED)
         edit(chart / "Chart.yaml", "file://../../deploy/helm", f"file://{HELM}")
         shop.roll_out("\n".join([*HELM_LIBRARY_UPDATE, UPGRADE]), PUBLISHED)
-        assert "BOOTSTRAP_POLICY" not in application.run("get", "deployment/live-shop", "-o", "yaml")
-        shop.roll_out(ROLL_BACK, TAGS[PREVIOUS])
-        shop.roll_out(UPGRADE, PUBLISHED)
+        shop.roll_out(ROLL_BACK, TAGS[PREVIOUS_RELEASE])
+        shop.roll_out(f"{UPGRADE} --reuse-values --set gossipcar.image={PUBLISHED}", PUBLISHED)
 
 
 def test_with_kustomize(tmp_path):
     clone, folder = tmp_path / "clone", tmp_path / "shop"
     clone.mkdir()
-    write_release(PREVIOUS, clone, "deploy/kustomize", "docs/install/kustomize.md")
+    write_release(PREVIOUS_RELEASE, clone, "deploy/kustomize", "docs/install/kustomize.md")
     shutil.copytree(clone / "deploy" / "kustomize" / "components", folder / "gossipcar")
     kustomization, manifest = blocks("yaml", (clone / "docs" / "install" / "kustomize.md").read_text())
     deployment, budget = yaml.safe_load_all(manifest)
@@ -117,8 +116,7 @@ def test_with_kustomize(tmp_path):
         shop = Shop(application, "shop", folder)
         shop.start("kubectl apply -k .")
 
-        edit(path, f"newTag: {PREVIOUS}", "newTag: latest")
+        edit(path, f"newTag: {PREVIOUS_RELEASE}", "newTag: latest")
         shop.roll_out(f"cd {ROOT}\n{REPLACE_COMPONENTS}".replace("../shop", str(folder)), "gossipcar:latest")
-        assert "BOOTSTRAP_POLICY" not in application.run("get", "deployment/shop", "-o", "yaml")
-        shop.roll_out(UNDO, TAGS[PREVIOUS])
+        shop.roll_out(UNDO, TAGS[PREVIOUS_RELEASE])
         shop.roll_out("kubectl apply -k .", "gossipcar:latest")
