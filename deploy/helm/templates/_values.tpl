@@ -27,8 +27,8 @@
   {{- if not (kindIs "invalid" $value) -}}
     {{- fail (print
       "gossipcar." $name " was removed: delete it from your values, and list the prefixes whose keys follow the seed "
-      "file in gossipcar.managedPrefixes. With --reuse-values, add "
-      "--set gossipcar.seedPrune=null,gossipcar.seedHookPodSpec=null"
+      "file in gossipcar.managedPrefixes. If an earlier revision passes it on, as with --reuse-values, upgrade once "
+      "with --reset-values instead, and pass the other values that `helm get values` prints"
     ) -}}
   {{- end -}}
 {{- end -}}

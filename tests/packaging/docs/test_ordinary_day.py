@@ -16,7 +16,7 @@ from tests.packaging.docs.shared_configuration import SharedConfiguration
 from tests.packaging.docs.web_application import WebApplication
 from tests.support.deployment import Deployment
 from tests.support.nodes import wait_until
-from tests.support.releases import check_out
+from tests.support.releases import PREVIOUS_RELEASE, check_out
 from tests.support.resp import connected
 
 USERS = ["ann", "bob", "eve"]
@@ -95,7 +95,7 @@ class Day:
 
 def upgrade_adds_cache_prefixes(day):
     """The old release has idle users, cached pages and a tag. After the rollout, a crawler fills the cache."""
-    assert day.sidecars.nodes[0].stats()["version"] == "0.15.0"
+    assert day.sidecars.nodes[0].stats()["version"] == PREVIOUS_RELEASE
     day.applications[0].call("crawl", [f"old/{page}" for page in range(10)], 400_000)
     day.ask_cache(0, "SADD", "tag:tea", "green")
     day.sidecars.upgrade(f"--cache-prefixes={documented_cache_prefixes('Django')},report/")
@@ -161,7 +161,7 @@ def test_each_use_stays_right_through_an_upgrade_a_restart_a_hung_pod_and_a_roll
     packages, tmp_path_factory, is_full_run
 ):
     with ExitStack() as stack:
-        day = Day(stack, packages, check_out("0.15.0", tmp_path_factory))
+        day = Day(stack, packages, check_out(PREVIOUS_RELEASE, tmp_path_factory))
         upgrade_adds_cache_prefixes(day)
         day.work("morning")
         day.check("morning")

@@ -16,7 +16,7 @@ from tests.packaging.manifests.documented import (
 )
 from tests.packaging.manifests.manifest import helm, only, parse, schema_errors
 from tests.support.commands import run
-from tests.support.releases import write_release
+from tests.support.releases import PREVIOUS_RELEASE, write_release
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +91,7 @@ def test_changed_flags_in_a_new_version_of_the_chart_restart_no_pod(copy, tmp_pa
 def test_steps_of_the_manual_leave_one_library(tmp_path, earlier_library):
     """A chart may hold the library as an unpacked folder, as an archive, or as both."""
     helm("version")
-    write_release("0.15.0", tmp_path, "deploy/helm")
+    write_release(PREVIOUS_RELEASE, tmp_path, "deploy/helm")
     chart = shutil.copytree(EXAMPLE_CHART, tmp_path / "shop")
     if earlier_library != "archive":
         shutil.copytree(tmp_path / "deploy" / "helm", chart / "charts" / "gossipcar")

@@ -37,8 +37,6 @@ HELM_LIBRARY_UPDATE = commands(HELM_PAGE, "rm -rf")
 HELM_MONITORING, HELM_LABELS = blocks("yaml", HELM_PAGE)
 HELM_SEED, *HELM_SEED_FOLDER = blocks("yaml", text_of("use/flags#with-helm"))
 BLOCK_SEED, KUSTOMIZE_SEED = blocks("yaml", text_of("use/flags#without-helm"))
-HELM_HOOK = '{{ include "gossipcar.seedHook" . }}\n'
-"""A template with the seed hook, which only the library chart of 0.15 renders."""
 (HELM_FLAGS,) = blocks("json", FLAGS_PAGE)
 BLOCK_PREFIXES, KUSTOMIZE_PREFIXES, HELM_PREFIXES = blocks("yaml", text_of("use/sessions-and-cache"))
 POLICIES = blocks("yaml", text_of("install/platforms#network-policies"))
