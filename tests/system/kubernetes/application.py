@@ -29,7 +29,7 @@ Document = dict[str, Any]
 STALLS = 500
 """One request in so many may take a second, because the cores are busy. Waiting for a peer affects far more."""
 
-wait_until = partial(poll, pause=0.5)
+wait_until = partial(poll, pause=1)
 """Each look starts `kubectl`, and often a program in a pod. Without pauses, that would keep a core busy."""
 
 _TOLERATE_CORDONS = "scheduler.alpha.kubernetes.io/defaultTolerations=" + json.dumps(

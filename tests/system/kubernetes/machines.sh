@@ -155,8 +155,9 @@ _power() { # runs in the cluster's namespaces
     while ip link show "lan-$name" >/dev/null 2>&1; do sleep 0.1; done # the kernel removes the old one a bit later
     mkdir -p "$FOLDER/$name"
     for folder in /sys/fs/cgroup/*/; do mkdir -p "$folder/gck8s/$name"; done
-    # Otherwise, all pods together get as much processor time as one busy process beside them
-    echo 10240 | tee /sys/fs/cgroup/cpu/gck8s/cpu.shares >"/sys/fs/cgroup/cpu/gck8s/$name/cpu.shares"
+    # Otherwise, all pods together get as much processor time as one busy process beside them. With much more,
+    # pods that copy a large map starve the control plane and kubectl.
+    echo 4096 | tee /sys/fs/cgroup/cpu/gck8s/cpu.shares >"/sys/fs/cgroup/cpu/gck8s/$name/cpu.shares"
     for file in cpus mems; do
         for folder in gck8s "gck8s/$name"; do
             cat "/sys/fs/cgroup/cpuset/cpuset.$file" >"/sys/fs/cgroup/cpuset/$folder/cpuset.$file"

@@ -48,7 +48,7 @@ def running_prometheus(namespace: str, folder: Path) -> Iterator[Prometheus]:
     pods, config, stopping = folder / "pods.json", folder / "prometheus.yaml", threading.Event()
 
     def discover() -> None:
-        while not stopping.wait(2):
+        while not stopping.wait(3):
             found = json.loads(kubectl("-n", namespace, "get", "pods", "-o", "json"))["items"]
             (folder / "next").write_text(json.dumps([target for pod in found for target in targets(pod)]))
             (folder / "next").replace(pods)

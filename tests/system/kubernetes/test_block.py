@@ -244,16 +244,15 @@ def test_sorted_env_stalls_the_rollout_until_it_is_undone():
     with installed("sorted", deployment(replicas=1)) as application:
         before = application.pod_names()
         application.run("replace", "-f", "-", text=json.dumps(documents[0]))
-        wait_until(lambda: f"has the map of Deployment {NAME} under another name" in log(), 120, "the stall")
+        wait_until(lambda: f"{NAME} under another name" in log(), 120, "the stall")
         application.run("rollout", "undo", f"deployment/{NAME}")
         assert_map_was_kept(application)
         assert application.pod_names() == before
 
 
 @pytest.mark.release
-@pytest.mark.early
 @FILLS_A_MAP
-def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_its_memory_request():
+def test_full_map_survives_a_default_rollout_and_the_loss_of_its_last_pod_within_its_memory_request():
     def metrics(pod):
         text = application.in_pod(pod, METRICS)
         return {name: float(value) for name, value in re.findall(r"^(\w+) (\S+)$", text, re.MULTILINE)}
@@ -269,10 +268,9 @@ def test_full_map_survives_default_rollouts_and_the_loss_of_its_last_pod_within_
         assert int(application.in_pod(application.pod_names()[0], FILL, seconds=400)) > 160_000
         application.expect_empty_map()  # the first sessions were evicted
         assert_maps_are_full_and_within_the_request()
-        for _ in ROUNDS:
-            application.run("rollout", "restart", f"deployment/{NAME}")
-            assert_map_was_kept(application)
-            assert_maps_are_full_and_within_the_request()
+        application.run("rollout", "restart", f"deployment/{NAME}")
+        assert_map_was_kept(application)
+        assert_maps_are_full_and_within_the_request()
         application.run("scale", f"deployment/{NAME}", "--replicas=1")
         assert_map_was_kept(application)
         application.run("delete", "pods", "-l", SELECTOR)

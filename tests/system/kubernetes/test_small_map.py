@@ -10,7 +10,7 @@ from tests.system.kubernetes.faults import partition
 from tests.system.kubernetes.installs import Chart
 from tests.system.kubernetes.sharing import FILLS_A_MAP
 
-pytestmark = [pytest.mark.release, pytest.mark.independent, FILLS_A_MAP]
+pytestmark = [pytest.mark.release, pytest.mark.independent, pytest.mark.early, FILLS_A_MAP]
 
 FILL = """
 import itertools
