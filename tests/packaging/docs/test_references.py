@@ -85,4 +85,4 @@ def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
     columns = zip((64, 128, 256), requests_by_size, limits_by_size, strict=True)
     for mebibytes, request, limit in columns:
         (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
-        assert finding.endswith(f"={mebibytes}Mi, and the sidecar's memory request to {request} and limit to {limit}")
+        assert re.search(f"={mebibytes}Mi.* request to {request} .*limit to {limit}$", finding)

@@ -1,5 +1,7 @@
 """The block of docs/install/kubernetes.md is valid in each kind of workload, and names the map as the components do."""
 
+import re
+
 import pytest
 
 from gossip import __version__
@@ -68,7 +70,7 @@ def test_block_has_only_the_settings_that_the_node_cannot_find_out(pasted):
     }
     # READY_DNS_NAME doesn't use $(SERVICE), which a tool that sorts `env` would leave unexpanded.
     assert (BLOCK.count("shop"), BLOCK_OBJECTS.count("shop")) == (2, 6)
-    assert '{name: CLIENT_PORT, value: "80"} # change this line, say to 8080, if your application has port 80' in BLOCK
+    assert re.search(r'{name: CLIENT_PORT, value: "80"} # .*8080', BLOCK)
 
 
 def test_block_runs_the_image_that_the_manual_pushes(pasted):

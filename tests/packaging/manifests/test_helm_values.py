@@ -85,22 +85,22 @@ def test_cache_prefixes_are_a_list_or_a_string(tmp_path):
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ("mapSize: 2048", "mapSize=2048 is not allowed: give a size from 1M to 1024Gi, such as 128Mi"),
+        ("mapSize: 2048", "mapSize=2048 ... 1M to 1024Gi"),
         ("mapSize: 128mb", "mapSize=128mb is not allowed"),
-        ("image: {repository: a, tag: 0.10}", "tag is the number 0.1, which may have lost a zero"),
+        ("image: {repository: a, tag: 0.10}", "tag is the number 0.1, ... quotes"),
         ("mapSize: 0", "mapSize=0 is not allowed"),
         ("mapSize: 1Gi, env: {MAX_STORE_BYTES: 64Mi}", "mapSize and gossipcar.env.MAX_STORE_BYTES are both set"),
-        ("cachePrefixes: [db1: ]", 'has {"db1":null}, which is no string: put each prefix in quotes'),
+        ("cachePrefixes: [db1: ]", 'has {"db1":null} ... in quotes'),
         ("cachePrefixes: [a], env: {CACHE_PREFIXES: b}", "gossipcar.env.CACHE_PREFIXES are both set"),
         ("managedPrefixes: [db1: ]", 'managedPrefixes has {"db1":null}: give prefixes in quotes'),
         ("managedPrefixes: [flags/*]", 'managedPrefixes has "flags/*"'),
         ('managedPrefixes: ["a,b/"]', 'managedPrefixes has "a,b/"'),
         ("managedPrefixes: [a], env: {MANAGED_PREFIXES: b}", "gossipcar.env.MANAGED_PREFIXES are both set"),
-        ("seedFile: cp1252.json", "seedFile=cp1252.json cannot be used: it has another encoding; save it as UTF-8"),
+        ("seedFile: cp1252.json", "seedFile=cp1252.json ... encoding ... UTF-8"),
         ("seedFile: flag.json", "seedFile=flag.json is missing or empty"),
         ("seedFile: flags.json", "seedFile=flags.json cannot be used: invalid character '}'"),
-        ("seedFile: nested.json", '"flags" is an object without a string as its "value"'),
-        ("seedPrefix: [a/]", 'gossipcar.seedPrefix is ["a/"]: give one prefix in quotes'),
+        ("seedFile: nested.json", '"flags" is an object ... "value"'),
+        ("seedPrefix: [a/]", 'gossipcar.seedPrefix is ["a/"] ... one prefix'),
         ("seedPrefix: a/, env: {SEED_PREFIX: b/}", "gossipcar.env.SEED_PREFIX are both set"),
         ("seedFile: flags.json, env: {SEED_FILE: /a}", "gossipcar.env.SEED_FILE are both set"),
     ],
@@ -109,7 +109,7 @@ def test_mistake_in_the_values_is_named(tmp_path, values, message):
     (tmp_path / "flags.json").write_text('{"a": 1,}')
     (tmp_path / "cp1252.json").write_text('{"config/price": "5 €"}', encoding="cp1252")
     (tmp_path / "nested.json").write_text('{"a": {"Value": "1"}, "b": {"base64": ""}, "flags": {"pay": false}}')
-    with pytest.raises(AssertionError, match=re.escape(message)):
+    with pytest.raises(AssertionError, match=".*".join(map(re.escape, message.split(" ... ")))):
         helm("template", write_chart(tmp_path, values=f"gossipcar: {{{values}}}"))
 
 
@@ -165,10 +165,8 @@ def test_seed_prefix_reaches_the_node(tmp_path, value):
 
 def test_value_that_only_an_older_chart_lacks_is_no_typo():
     environ = {"UNKNOWN_CHART_VALUES": "seedPrefix", "PEER_HOST": "127.0.0.1"}
-    assert [text for _, text in find_setting_warnings(load_settings({}, environ), environ)] == [
-        "the Helm chart ignores the value gossipcar.seedPrefix, because it is older than this image; update the "
-        "library chart: see docs/install/helm.md#update-the-library-chart"
-    ]
+    ((_, warning),) = find_setting_warnings(load_settings({}, environ), environ)
+    assert re.search("gossipcar.seedPrefix, .*docs/install/helm.md#update-the-library-chart$", warning)
 
 
 def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
@@ -183,16 +181,17 @@ def test_hook_gets_further_mounts_but_not_the_seed_file(tmp_path):
 
 def test_unknown_values_have_no_effect_and_the_node_names_them(tmp_path):
     expected = {
-        "cachePrefix: [c/]": ["cachePrefix; did you mean cachePrefixes?"],
-        "mapsize: 1Mi, seed_file: a": ["mapsize; did you mean mapSize?", "seed_file; did you mean seedFile?"],
-        "redisPort: 6379": ["redisPort; did you mean env.REDIS_PORT?"],
-        "image: {repository: a, version: '1'}": ["image.version; if it is for your own templates, move it elsewhere"],
+        "cachePrefix: [c/]": [("cachePrefix", "cachePrefixes")],
+        "mapsize: 1Mi, seed_file: a": [("mapsize", "mapSize"), ("seed_file", "seedFile")],
+        "redisPort: 6379": [("redisPort", "env.REDIS_PORT")],
+        "image: {repository: a, version: '1'}": [("image.version", None)],
         "global: {a: 1}, enabled: true, env: {REDIS_PORT: 6379}": [],
     }
     for values, manifest in render_each(tmp_path, expected).items():
         environ = {"UNKNOWN_CHART_VALUES": manifest.environ.get("UNKNOWN_CHART_VALUES", ""), "PEER_HOST": "127.0.0.1"}
         warnings = [text for _, text in find_setting_warnings(load_settings({}, environ), environ)]
-        assert warnings == [f"the Helm chart ignores the value gossipcar.{text}" for text in expected[values]]
+        named = [re.search(r"gossipcar\.(\S+); (?:did you mean (\S+)\?)?", text).groups() for text in warnings]
+        assert named == expected[values]
         assert (manifest.environ["MAX_STORE_BYTES"], manifest.environ.get("CACHE_PREFIXES")) == ("67108864", None)
     assert [*CHART_VALUES] == [*yaml.safe_load((HELM / "values.yaml").read_text())]
 

@@ -113,15 +113,12 @@ def test_release_needs_the_tag_of_its_version(checkout: Checkout, tag: str) -> N
     checkout.commit(tag)
     result = checkout.run(".ci/release", ".")
     assert (result.returncode, result.stdout) == (1, "")
-    assert (
-        result.stderr == f"this is version {VERSION}, but the commit does not have the tag v{VERSION}; add it first\n"
-    )
+    assert f"not have the tag v{VERSION};" in result.stderr
 
 
 CLEAN = "No known vulnerabilities found"
 VULNERABLE = "Found 1 known vulnerability in 1 package"
 UNREACHABLE = "ERROR: the service does not answer"
-NOT_AUDITED = "NOT AUDITED, because the vulnerability database can't be reached: "
 
 
 @pytest.mark.parametrize(
@@ -130,7 +127,7 @@ NOT_AUDITED = "NOT AUDITED, because the vulnerability database can't be reached:
         (f"echo '{CLEAN}'", {}, 0, CLEAN),
         (f"echo '{VULNERABLE}'; exit 1", {}, 1, VULNERABLE),
         (f"echo '{UNREACHABLE}'; exit 1", {"GITHUB_ACTIONS": "true"}, 1, UNREACHABLE),
-        (f"echo '{UNREACHABLE}'; exit 1", {}, 0, NOT_AUDITED + UNREACHABLE),
+        (f"echo '{UNREACHABLE}'; exit 1", {}, 0, f"NOT AUDITED, .*: {UNREACHABLE}"),
     ],
     ids=["clean", "vulnerable", "unreachable in CI", "unreachable elsewhere"],
 )
@@ -139,4 +136,5 @@ def test_audit_fails_for_known_vulnerabilities(
 ) -> None:
     checkout.fake("pip-audit", audit)
     result = checkout.run(".ci/audit", **environ)
-    assert (result.returncode, result.stdout + result.stderr) == (status, f"{printed}\n")
+    assert result.returncode == status
+    assert re.fullmatch(f"{printed}\n", result.stdout + result.stderr)

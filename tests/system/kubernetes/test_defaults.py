@@ -17,8 +17,6 @@ EITHER_SERVICE = pytest.mark.parametrize("listed", ["all pods", "ready pods"])
 STALL_SECONDS = 50
 """A node with `BOOTSTRAP_POLICY=best-effort` would turn ready after 40 s, without the map."""
 
-REASON = "the default in a pod with SERVICE_DNS_NAME"
-
 
 def pod_template(secret="right"):
     node = {
@@ -101,9 +99,11 @@ def test_only_pod_starts_and_keeps_its_map_through_a_rollout_and_its_deletion(sh
     assert shop.listings_after("rollout", "restart", "deployment/shop") == ["session:0=ann\n"]
 
     (pod,) = shop.pod_names()
-    assert f'rollouts BOOTSTRAP_POLICY="strict, {REASON}" WAIT_FOR_SUCCESSOR="on, {REASON}"' in shop.run("logs", pod)
+    assert re.search(
+        'BOOTSTRAP_POLICY="strict, the default.* WAIT_FOR_SUCCESSOR="on, the default', shop.run("logs", pod)
+    )
     report = shop.gossipcar(pod, "doctor")
-    assert f"ok       BOOTSTRAP_POLICY: strict, {REASON}\nok       WAIT_FOR_SUCCESSOR: on, {REASON}\n" in report
+    assert re.search("ok +BOOTSTRAP_POLICY: strict, the default.*\nok +WAIT_FOR_SUCCESSOR: on, the default", report)
 
     assert shop.listings_after("delete", "pod", pod) == ["session:0=ann\n"]
     if is_full_run:

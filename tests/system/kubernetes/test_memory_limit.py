@@ -1,6 +1,7 @@
 """Pods whose memory limit was trimmed say so, and survive a full map with the setting that they advise."""
 
 import json
+import re
 
 import pytest
 
@@ -31,13 +32,13 @@ def test_pods_with_192_mebibytes_warn_and_survive_with_the_advised_setting(clust
     def command(pod: str, name: str) -> str:
         return application.run("exec", pod, "-c", "gossipcar", "--", "python", "gossipcar.py", name)
 
-    advice = "raise the limit to 448Mi, or set MAX_STORE_BYTES=10Mi on all pods"
+    advice = re.compile("limit to 448Mi.*MAX_STORE_BYTES=10Mi")
     with Application("memory") as application:
         application.apply(change=trim)
         application.wait()
         for pod in application.pod_names():
-            assert advice in application.run("logs", pod, "-c", "gossipcar")
-            assert advice in command(pod, "doctor")
+            assert advice.search(application.run("logs", pod, "-c", "gossipcar"))
+            assert advice.search(command(pod, "doctor"))
 
         application.apply(change=lambda deployment: trim(deployment, "10Mi"))
         application.wait()

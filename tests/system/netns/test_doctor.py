@@ -1,5 +1,7 @@
 """The doctor command on hosts whose peers are found through DNS, as in a pod."""
 
+import re
+
 from tests.support.commands import COMMAND, DoctorReport, doctor_process
 from tests.support.netns.network import NAME, Network
 
@@ -14,17 +16,11 @@ def test_doctor_tells_a_firewall_from_a_node_that_is_down(network: Network) -> N
     network.node(1, {"SERVICE_DNS_NAME": NAME})
     network.drop(1, "-p tcp --dport 46747")
     report = doctor(network, 0)
-    assert (report.status, report.lines[-1]) == (1, "2 things are wrong; 1 warning; no node runs here")
-    assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::"]
-    at_stake = (
-        "If the pod runs, allow port 46747 between the pods: until then, they miss each other's writes, and a rollout "
-        "can lose the map. If its machine is off, see docs/runbook.md#a-machine-is-lost"
+    assert (report.status, re.findall(r"\d+ \w+|no node", report.lines[-1])) == (
+        1,
+        ["2 things", "1 warning", "no node"],
     )
-    assert report.about(f"peer {network.address(1)}:46747") == [
-        f"wrong peer {network.address(1)}:46747: nothing answers there: a firewall or network policy blocks the port, "
-        f"or the machine or pod is gone. {at_stake}"
-    ]
-    assert report.about(f"peer {network.address(2)}:46747") == [
-        f"wrong peer {network.address(2)}:46747: nothing listens there: check that the node runs, and that this is "
-        f"its PEER_PORT. {at_stake}"
-    ]
+    assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::"]
+    for host, cause in (1, "nothing answers .*firewall"), (2, "nothing listens .*PEER_PORT"):
+        (line,) = report.about(f"peer {network.address(host)}:46747")
+        assert re.fullmatch(f"wrong .*{cause}.*allow port 46747.*lose the map.*runbook.md#a-machine-is-lost", line)

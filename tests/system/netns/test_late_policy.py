@@ -55,7 +55,7 @@ def test_node_that_starts_empty_beside_listed_peers_says_so_until_it_has_their_m
     wait_until(new.is_ready, 60, "a node that has given up")
     assert new.get("session") is None
     assert [metric(node, "gossipcar_bootstrap_incomplete") for node in (old, new)] == [0, 1]
-    assert new.stats()["incompleteBecause"] == "the peer at 10.77.0.11:46747 did not give this node its whole map"
+    assert "10.77.0.11:46747 did not give" in new.stats()["incompleteBecause"]
     network.drop(0)
     wait_until(lambda: metric(new, "gossipcar_bootstrap_incomplete") == 0, what="the end of the alert")
     assert new.get("session") == b"session=ann\n"

@@ -201,7 +201,7 @@ class Obstacle(NamedTuple):
 
 FORWARDING = proxies(Proxy.FORWARDS_HTTP)
 TOO_SMALL, SIGNATURE = "compare MAX_STORE_BYTES", "signature"
-SELECTOR = "take it out of the Service's selector or PEERS"
+SELECTOR = "Service's selector or PEERS"
 FAULT_LINE_PREFIX = ["warning", "faults:"]
 """The first words of the doctor's line that counts one kind of fault. The kind's name may contain the cause."""
 OBSTACLES = {

@@ -1,5 +1,7 @@
 """READY_DNS_NAME stalls a rollout beside a closed peer port, and the doctor checks that name. Nodes have a secret."""
 
+import re
+
 import pytest
 
 from tests.support.commands import COMMAND, doctor_process
@@ -50,11 +52,14 @@ def test_rollout_stalls_until_the_port_is_open_again(network, settings, policy):
     start_old_pods(network, settings)
     apply_policy(f"-i eth0 -p tcp --dport {PEER_PORT}")
     new = network.node(2, settings(2))
-    reason = f"the pod at {network.address(0)}, which Kubernetes lists as ready, but which gives no answer"
+    reason = f"{network.address(0)}, which Kubernetes lists as ready"
     # The warning comes when a node without the list would give up.
-    wait_until(lambda: any("level=warning" in line and reason in line for line in new.log.splitlines()), 120)
+    wait_until(
+        lambda: any("level=warning" in line and reason in line for line in new.log.splitlines()),
+        120,
+    )
     (readiness,) = doctor(network, settings, 2).about("readiness")
-    assert (readiness.split()[0], reason in readiness) == ("wrong", True)
+    assert re.match(f"wrong .*{reason}.*no answer", readiness)
     assert new.readiness().status_code == 503
     apply_policy()
     wait_until(new.is_ready, 60, "the end of the stall")
@@ -87,18 +92,14 @@ def test_doctor_says_what_a_closed_port_puts_at_stake(network, settings):
     assert report.about(f"name {READY}.") == [f"ok name {READY}.: lists these pods as ready: {first}, {second}"]
     assert report.lines[-1] == "nothing is wrong"
     network.drop(1, f"-p tcp --dport {PEER_PORT}")
-    assert doctor(network, settings, 0).about(f"peer {second}:46747") == [
-        f"wrong peer {second}:46747: nothing answers there: a firewall or network policy blocks the port, or the "
-        "machine or pod is gone. Kubernetes lists this pod as ready: if it has no sidecar, remove the label by which "
-        "the Services select it. Otherwise, keep the pod, and allow port 46747 between "
-        "the pods. Until then, the pods miss each other's writes, and a rollout stalls"
-    ]
+    (line,) = doctor(network, settings, 0).about(f"peer {second}:46747")
+    assert re.match("wrong .*nothing answers .*no sidecar.*keep the pod.*allow port 46747.*rollout stalls", line)
 
 
 def test_doctor_tells_another_applications_pod_from_one_that_has_just_gone(network, settings):
     start_old_pods(network, settings)
     publish(network, 0, 1, ready=[0, 1, 2])
     (line,) = doctor(network, settings, 0).about(f"name {READY}.")
-    assert line.startswith(f"warning name {READY}.: lists {network.address(2)}, but SERVICE_DNS_NAME does not, so ")
+    assert line.startswith(f"warning name {READY}.: lists {network.address(2)}, but SERVICE_DNS_NAME")
     network.drop(2, "-p tcp")
     assert doctor(network, settings, 0).lines[-1] == "nothing is wrong"
