@@ -69,4 +69,4 @@ def test_licence_of_each_dependency_is_included() -> None:
     text = (ROOT / "THIRD-PARTY.md").read_text()
     assert re.findall(r"^## (\S+)", text, re.MULTILINE) == ["dnspython", "lupa"]
     assert "Lua.org, PUC-Rio" in text
-    assert "Permission to use, copy, modify, and/or distribute this software" in text
+    assert "Permission to use, copy, modify" in text

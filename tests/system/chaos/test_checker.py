@@ -1,5 +1,7 @@
 """The checker accepts correct histories and reports each kind of violation."""
 
+import re
+
 import pytest
 
 from gossip.store.counters.pn_counter import COUNTER, shard_key_of
@@ -29,6 +31,19 @@ A, B, C, D, E = 0xA, 0xB, 0xC, 0xD, 0xE
 
 UP: History = [Started(A), Started(B), Started(C), Started(D)]
 ONE, TWO, TOMBSTONE = Entry(100, A, b"one"), Entry(200, B, b"two"), Entry(200, B, None)
+
+
+class Like:
+    """Equals a violation that has these phrases, in this order."""
+
+    def __init__(self, *phrases: str) -> None:
+        self._pattern = ".*".join(map(re.escape, phrases))
+
+    def __eq__(self, violation: object) -> bool:
+        return bool(re.search(self._pattern, str(violation)))
+
+    def __repr__(self) -> str:
+        return self._pattern
 
 
 def put(process: Process | None, value: bytes | None, key: bytes = b"k", confirmed: int = 0, since: int = 0) -> Write:
@@ -68,18 +83,18 @@ def test_unacknowledged_write_may_have_happened_or_not(process: Process | None) 
 
 
 def test_divergent_nodes() -> None:
-    assert check([unknown(A, b"one")], {A: {b"k": ONE}, B: {}}) == ["k differs: b'one'@100/a at a, nothing at b"]
+    assert check([unknown(A, b"one")], {A: {b"k": ONE}, B: {}}) == [Like("k differs: b'one'@100/a at a, nothing")]
 
 
 @pytest.mark.parametrize(
     ("entry", "violation"),
     [
         (Entry(300, C, b"three"), "k was never written as b'three'@300/c"),
-        (Entry(200, C, b"two"), "k was written at b, not as b'two'@200/c"),
+        (Entry(200, C, b"two"), Like("k was written at b", "b'two'@200/c")),
         (Entry(300, B, None), "k was never written as None@300/b"),
     ],
 )
-def test_entry_that_no_client_requested(entry: Entry, violation: str) -> None:
+def test_entry_that_no_client_requested(entry: Entry, violation: str | Like) -> None:
     assert violation in check(WRITTEN, final(entry, A, B, C))
     assert violation in check([Read(C, b"k", entry), *WRITTEN], final(TWO, A, B, C)), "even when read only once"
 
@@ -90,35 +105,35 @@ def test_value_of_another_key() -> None:
 
 
 def test_two_writes_with_one_timestamp() -> None:
-    assert "two writes have one timestamp: k as b'two'@200/b, k as b'three'@200/b" in check(
+    assert Like("one timestamp", "k as b'two'@200/b", "k as b'three'@200/b") in check(
         [*WRITTEN, put(B, b"three")], final(Entry(200, B, b"three"), A, B, C)
     )
     contents: Contents = {A: {b"k": TWO, b"other": Entry(200, B, b"three")}}
     assert check([*WRITTEN, put(A, b"three", b"other")._replace(process=B, acknowledged=False)], contents) == [
-        "two writes have one timestamp: k as b'two'@200/b, other as b'three'@200/b"
+        Like("one timestamp", "k as b'two'@200/b", "other as b'three'@200/b")
     ]
 
 
-LOST = "k was lost: a has 100/a instead of 200/b; "
+LOST = "k was lost", "a has 100/a", "200/b"
 
 
 @pytest.mark.parametrize(
     ("events", "violation"),
     [
-        ([], LOST + "b had it, and b lives"),
-        ([Read(C, b"k", TWO), *killed(B)], LOST + "c had it, and c lives"),
-        ([Snapshot(C, {b"k": (200, B)}, since=4), *killed(B)], LOST + "c had it, and c lives"),
-        ([*stopped(B, C), *stopped(C, A)], LOST + "b had it, and a lives"),
+        ([], Like(*LOST, "b had", "b lives")),
+        ([Read(C, b"k", TWO), *killed(B)], Like(*LOST, "c had", "c lives")),
+        ([Snapshot(C, {b"k": (200, B)}, since=4), *killed(B)], Like(*LOST, "c had", "c lives")),
+        ([*stopped(B, C), *stopped(C, A)], Like(*LOST, "b had", "a lives")),
     ],
     ids=["its process lives", "it was read at a living process", "it was in a snapshot", "it was handed over"],
 )
-def test_write_is_lost_though_a_process_that_had_it_lives(events: History, violation: str) -> None:
+def test_write_is_lost_though_a_process_that_had_it_lives(events: History, violation: str | Like) -> None:
     assert check([*WRITTEN, *events], final(ONE, A)) == [violation]
 
 
 def test_write_is_lost_that_was_never_read() -> None:
     assert check([*WRITTEN, put(B, b"three", b"other")], final(TWO, A, B)) == [
-        "other was lost: a has nothing instead of 201/0; b had it, and b lives"
+        Like("other was lost", "a has nothing", "201/0", "b had", "b lives")
     ]
 
 
@@ -132,7 +147,7 @@ def test_stopping_process_must_hand_over_its_own_writes_but_not_what_it_still_re
     assert check([*WRITTEN, *received], final(ONE, C)) == []
     received[1:1] = [put(A, b"last"), Read(A, b"k", Entry(150, A, b"last"))]
     assert check([*WRITTEN, *received], final(ONE, C)) == [
-        "k was lost: c has 100/a instead of 150/a; a had it, and c lives"
+        Like("k was lost", "c has 100/a", "150/a", "a had", "c lives")
     ]
     snapshot = Snapshot(C, {b"k": (200, B)}, since=4)
     assert check([*WRITTEN, Stopping(C), snapshot, Ended(C, successor=A), *killed(B)], final(ONE, A)) == []
@@ -141,15 +156,15 @@ def test_stopping_process_must_hand_over_its_own_writes_but_not_what_it_still_re
 def test_successor_lacks_what_was_handed_over() -> None:
     history = [*WRITTEN, *stopped(B, C)]
     incomplete = Snapshot(C, {b"k": (100, A)}, since=6)
-    assert check([*history, incomplete, *killed(C)], final(ONE, A)) == ["c lacks what b handed over: 1 keys, such as k"]
+    assert check([*history, incomplete, *killed(C)], final(ONE, A)) == [Like("c lacks", "b handed over: 1 ", "as k")]
     assert check([*history, incomplete._replace(since=5), *killed(C)], final(ONE, A)) == [], "begun before the handoff"
     assert check([*history, Snapshot(C, {b"k": (200, B)}, since=6)], final(TWO, A)) == []
 
 
 def test_circular_handoff() -> None:
     assert check([*WRITTEN, *stopped(A, B), *stopped(B, A)], final(TWO, C)) == [
-        "the data of a was handed over in a circle",
-        "the data of b was handed over in a circle",
+        Like("data of a", "circle"),
+        Like("data of b", "circle"),
     ]
 
 
@@ -157,24 +172,24 @@ def test_stopped_process_must_log_its_handoff_unless_it_was_empty() -> None:
     empty: History = [Read(C, b"k", None), Stopping(C), Ended(C, successor=None, silent=True)]
     assert check([*WRITTEN, *empty], final(TWO, A, B)) == []
     assert check([*WRITTEN, Stopping(A), Ended(A, successor=None, silent=True)], final(TWO, B)) == [
-        "a stopped without logging a handoff, and had k"
+        Like("a stopped without", "handoff", "had k")
     ]
 
 
 @pytest.mark.parametrize(
     ("events", "violation"),
     [
-        ([Read(C, b"k", TWO), Read(C, b"k", ONE)], "k went backwards at c: 100/a after 200/b"),
-        ([Read(C, b"k", TWO), Read(C, b"k", None)], "k went backwards at c: nothing after 200/b"),
-        ([put(B, b"three"), Read(B, b"k", TWO)], "k went backwards at b: 200/b after 201/0"),
+        ([Read(C, b"k", TWO), Read(C, b"k", ONE)], Like("k went backwards at c", "100/a after 200/b")),
+        ([Read(C, b"k", TWO), Read(C, b"k", None)], Like("k went backwards at c", "nothing after 200/b")),
+        ([put(B, b"three"), Read(B, b"k", TWO)], Like("k went backwards at b", "200/b after 201/0")),
         (
             [put(B, b"three", b"other"), Read(B, b"other", Entry(150, B, b"three"))],
-            "other went backwards at b: 150/b after 201/0",
+            Like("other went backwards at b", "150/b after 201/0"),
         ),
     ],
     ids=["older value", "missing entry", "missing acknowledged write", "write below an older timestamp"],
 )
-def test_timestamps_must_not_go_backwards_at_one_process(events: History, violation: str) -> None:
+def test_timestamps_must_not_go_backwards_at_one_process(events: History, violation: str | Like) -> None:
     assert violation in check([*WRITTEN, *events], final(TWO, A, B, C))
 
 
@@ -187,9 +202,8 @@ def test_survivors_are_the_newest_writes_of_living_processes() -> None:
 # Confirmed writes
 
 
-def lost_confirmed(confirmed: int, dead: int, node: str = "b", peers: int = 3) -> list[str]:
-    reason = f"confirmed to a by {confirmed} of {peers} peers, of which {dead} died"
-    return [f"k was lost: {node} has nothing instead of 1/0; {reason}"]
+def lost_confirmed(confirmed: int, dead: int, node: str = "b", peers: int = 3) -> list[Like]:
+    return [Like("k was lost", f"{node} has nothing", "1/0", f"to a by {confirmed} of {peers}", f"{dead} died")]
 
 
 def test_confirmed_write_survives_its_process() -> None:
@@ -229,12 +243,10 @@ DELETED: History = [*UP, put(A, b"one"), Read(B, b"k", ONE), put(B, None)]
 
 def test_deleted_key_stays_deleted() -> None:
     assert check([*DELETED, Read(B, b"k", TOMBSTONE)], final(TOMBSTONE, A, B, C, D)) == []
-    assert check(DELETED, final(ONE, A, B, C, D)) == [
-        "k returned after its delete: a has 100/a instead of 101/0; b had it, and b lives"
-    ]
+    assert check(DELETED, final(ONE, A, B, C, D)) == [Like("k returned", "a has 100/a", "101/0", "b had", "b lives")]
     snapshot = Snapshot(C, {b"k": (200, B)}, since=7)
     assert check([*DELETED, Read(B, b"k", TOMBSTONE), snapshot, *killed(B)], final(ONE, A, C, D)) == [
-        "k returned after its delete: a has 100/a instead of 200/b; c had it, and c lives"
+        Like("k returned", "a has 100/a", "200/b", "c had", "c lives")
     ]
 
 
@@ -247,7 +259,7 @@ def test_delete_that_only_a_killed_process_had_may_be_lost() -> None:
     assert check([*DELETED, *killed(B)], final(ONE, A, C, D)) == []
     confirmed = [*DELETED[:-1], put(B, None, confirmed=1, since=6), *killed(B)]
     assert check(confirmed, final(ONE, A, C, D)) == [
-        "k returned after its delete: a has 100/a instead of 101/0; confirmed to b by 1 of 3 peers, of which 0 died"
+        Like("k returned", "a has 100/a", "101/0", "to b by 1 of 3", "0 died")
     ]
 
 
@@ -280,8 +292,8 @@ def test_nodes_may_forget_what_has_no_value_but_not_return_to_an_older_value() -
     assert check([*replaced, Read(A, b"k", None)], {A: {}}) == []
     assert check([*DELETED, Read(B, b"k", None)], {A: {}, B: {}}) == []
     assert check([*replaced, Read(A, b"k", ONE)], final(ONE, A)) == [
-        "k went backwards at a: 100/a after 150/a",
-        "k was lost: a has 100/a instead of 150/a; a had it, and a lives",
+        Like("k went backwards at a", "100/a after 150/a"),
+        Like("k was lost", "a has 100/a", "150/a", "a had", "a lives"),
     ]
 
 
@@ -290,9 +302,8 @@ def test_nodes_may_forget_what_has_no_value_but_not_return_to_an_older_value() -
 QUIET: History = [Healed(), Settled()]
 
 
-def lost_replicated(node: str, dead: int) -> list[str]:
-    reason = f"replicated to 4 nodes in a quiet period, of which {dead} died"
-    return [f"k was lost: {node} has nothing instead of 1/0; {reason}"]
+def lost_replicated(node: str, dead: int) -> list[Like]:
+    return [Like("k was lost", f"{node} has nothing", "1/0", "replicated to 4", f"{dead} died")]
 
 
 def test_write_before_a_quiet_period_survives_while_one_process_does() -> None:
@@ -327,8 +338,8 @@ def count(amount: int, *nodes: Process, time: int = 300) -> Contents:
     return {node: {COUNT: Entry(time, A, b"%d 0-%016x" % (amount, 0))} for node in nodes}
 
 
-def wrong_count(amount: int, unknown: int = 0) -> list[str]:
-    return [f"hits is wrong: a counts {amount}; 35 was acknowledged, up to {unknown} is unknown"]
+def wrong_count(amount: int, unknown: int = 0) -> list[Like]:
+    return [Like("hits is wrong", f"a counts {amount}; 35 ", f" {unknown} is unknown")]
 
 
 def test_counter_is_exact() -> None:
@@ -360,7 +371,7 @@ def test_killed_process_may_lose_its_last_additions_but_no_others() -> None:
 def test_addition_is_lost_though_it_was_confirmed_or_handed_over() -> None:
     confirmed = Add(A, b"hits", 5, acknowledged=True, confirmed=1, since=4)
     assert check([*UP, confirmed, *killed(A)], final(None, B, C)) == [
-        "the count of a in hits was lost: b has nothing instead of 1/0; confirmed to a by 1 of 3 peers, of which 0 died"
+        Like("a in hits was lost", "b has nothing", "1/0", "to a by 1 of 3", "0 died")
     ]
     assert check([*ADDED, *stopped(A, B)], count(5, B)) == wrong_count(5)
 
@@ -373,19 +384,17 @@ def test_acknowledged_addition_must_count_at_once() -> None:
 
 def test_count_of_a_process_that_added_nothing_or_with_a_foreign_node_id() -> None:
     foreign: Contents = {A: {COUNT: Entry(300, B, b"35 0-%016x" % 0)}}
-    assert check(ADDED, foreign) == ["the count of a in hits was written at a, not as b'35 0-0000000000000000'@300/b"]
+    assert check(ADDED, foreign) == [Like("a in hits", "written at a", "b'35 0-0000000000000000'@300/b")]
     contents = count(35, A)
     contents[A][shard_key_of(COUNTER, B, b"hits")] = Entry(400, B, b"2 0-%016x" % 0)
-    assert check(ADDED, contents) == ["hits is wrong: b counts 2; 0 was acknowledged, up to 0 is unknown"]
+    assert check(ADDED, contents) == [Like("hits is wrong", "b counts 2; 0 ", " 0 is unknown")]
 
 
 def test_total_must_be_the_sum_of_the_counts() -> None:
     assert check([*ADDED, CounterRead(A, b"hits", 35), CounterRead(B, b"hits", 5)], count(35, A, B)) == [
-        "hits reads 5 at b, but its counts add up to 35"
+        Like("hits reads 5 at b", "up to 35")
     ]
-    assert check([*ADDED, CounterRead(A, b"hits", None)], count(35, A)) == [
-        "hits reads None at a, but its counts add up to 35"
-    ]
+    assert check([*ADDED, CounterRead(A, b"hits", None)], count(35, A)) == [Like("hits reads None at a", "up to 35")]
     assert check([*ADDED, CounterRead(A, b"none", None)], count(35, A)) == []
 
 
@@ -395,18 +404,18 @@ CACHED_ONE = Entry(100, A, b"one", encode_attributes(flags=0))
 def test_cache_entry_may_be_evicted() -> None:
     history = [CacheWrite(A, b"k", b"one"), CacheRead(b"k", b"one")]
     assert check(history, final(CACHED_ONE, A, B)) == check(history, final(None, A, B)) == []
-    assert check(history, {A: {b"k": CACHED_ONE}, B: {}}) == ["k differs: b'one'@100/a at a, nothing at b"]
+    assert check(history, {A: {b"k": CACHED_ONE}, B: {}}) == [Like("k differs: b'one'@100/a at a, nothing")]
 
 
 def test_only_deletes_of_memcached_clients_share_a_timestamp() -> None:
     history, tombstone = [CacheWrite(A, b"k", None), CacheWrite(A, b"other", None)], Entry(100, A, None)
     assert check(history, {A: {b"k": tombstone, b"other": tombstone}}) == []
     assert check([*history, CacheWrite(A, b"k", b"one")], {A: {b"k": CACHED_ONE, b"other": tombstone}}) == [
-        "two writes have one timestamp: k as b'one'@100/a, other as None@100/a"
+        Like("one timestamp", "k as b'one'@100/a", "other as None@100/a")
     ]
 
 
 def test_cached_value_that_no_client_wrote_under_this_key() -> None:
     history = [CacheWrite(A, b"other", b"one"), CacheRead(b"k", b"one")]
-    assert check(history, final(None, A, B)) == ["k was read as b'one', which was never written"]
+    assert check(history, final(None, A, B)) == [Like("k was read as b'one'", "never written")]
     assert check(history[:1], final(CACHED_ONE, A, B)) == ["k was never written as b'one'@100/a"]

@@ -76,7 +76,7 @@ class Shop:
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             self._wait_for(step, flags, seconds=0)
-            time.sleep(2)
+            time.sleep(4)
 
     def check(self, step, flags, seconds=120):
         began = time.monotonic()
@@ -85,7 +85,7 @@ class Shop:
 
     def _wait_for(self, step, flags, seconds):
         listing = "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
-        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=2)
+        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=5)
         assert {text.count("=ann") for text in self.in_each_pod("keys", "--prefix=session:", "--values")} == {100}
 
 
@@ -135,10 +135,10 @@ def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_rele
             return {"the expiry of 'flags/sale' must be" in text for text in findings}
 
         shop.ship({"flags/sale": {"value": "on", "expiry": 3600}}, UPGRADE)  # only the nodes refuse this file
-        wait_until(lambda: doctors_name_the_mistake() == {True}, 150, "the broken file", pause=2)
+        wait_until(lambda: doctors_name_the_mistake() == {True}, 150, "the broken file", pause=5)
         shop.check("a broken file", FIRST, seconds=0)
         application.shell(ROLL_BACK, tmp_path)
-        wait_until(lambda: doctors_name_the_mistake() == {False}, 150, "the restored file", pause=2)
+        wait_until(lambda: doctors_name_the_mistake() == {False}, 150, "the restored file", pause=5)
         shop.check("the rollback of a broken file", FIRST, seconds=0)
 
         edit(template, '"command": ', '"readinessProbe": {"exec": {"command": ["false"]}}, "command": ')
@@ -200,7 +200,7 @@ def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises
         assert shop.gauges() == [0, 0, 0]
 
         shop.ship(SECOND, APPLY.replace("--from-env-file=flags.env", "--from-file=flags.json"))
-        wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=2)
+        wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=5)
         shop.check("a broken file", killed, seconds=0)
 
 
