@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from annotationlib import Format
 
 import requests
 
@@ -40,6 +41,7 @@ def test_fields_of_stats_and_peers(tmp_path) -> None:
     (tmp_path / "flags.json").write_text('{"flags/a": true}')
     with cluster([[f"--seed-file={tmp_path}/flags.json", "--managed-prefixes=flags/"]] * 2) as (node, _):
         stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
+    stats.setdefault("seedUnverified", "")  # a node has it only until it has verified its keys
     assert sorted(first_column(tables(REPORTS, "Statistics")[0])) == sorted(stats)
     schemas = Api().get_json("/openapi.json")["components"]["schemas"]  # the page leaves these fields to OpenAPI
     for schema, fields in (("Peers", report), ("Peer", report["peers"][0])):
@@ -55,8 +57,8 @@ def call_of(name, function):
 
 
 def result_of(method):
-    annotation = inspect.signature(method).return_annotation
-    return str(annotation).replace("AsyncIterator", "Iterator").split(" | ")
+    annotation = inspect.signature(method, annotation_format=Format.STRING).return_annotation
+    return annotation.replace("AsyncIterator", "Iterator").split(" | ")
 
 
 def test_client_signatures() -> None:

@@ -99,9 +99,8 @@ def test_only_pod_starts_and_keeps_its_map_through_a_rollout_and_its_deletion(sh
     assert shop.listings_after("rollout", "restart", "deployment/shop") == ["session:0=ann\n"]
 
     (pod,) = shop.pod_names()
-    assert re.search(
-        'BOOTSTRAP_POLICY="strict, the default.* WAIT_FOR_SUCCESSOR="on, the default', shop.run("logs", pod)
-    )
+    log = shop.run("logs", pod)
+    assert re.search('BOOTSTRAP_POLICY="strict, the default.* WAIT_FOR_SUCCESSOR="on, the default', log)
     report = shop.gossipcar(pod, "doctor")
     assert re.search("ok +BOOTSTRAP_POLICY: strict, the default.*\nok +WAIT_FOR_SUCCESSOR: on, the default", report)
 

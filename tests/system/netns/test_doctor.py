@@ -16,10 +16,8 @@ def test_doctor_tells_a_firewall_from_a_node_that_is_down(network: Network) -> N
     network.node(1, {"SERVICE_DNS_NAME": NAME})
     network.drop(1, "-p tcp --dport 46747")
     report = doctor(network, 0)
-    assert (report.status, re.findall(r"\d+ \w+|no node", report.lines[-1])) == (
-        1,
-        ["2 things", "1 warning", "no node"],
-    )
+    assert report.status == 1
+    assert re.match("2 .*wrong; 1 warning; no node", report.lines[-1])
     assert report.about("PEER_PORT 46747") == ["ok PEER_PORT 46747: free at ::"]
     for host, cause in (1, "nothing answers .*firewall"), (2, "nothing listens .*PEER_PORT"):
         (line,) = report.about(f"peer {network.address(host)}:46747")
