@@ -2,7 +2,6 @@
 
 import inspect
 import re
-from annotationlib import Format
 
 import requests
 
@@ -57,8 +56,8 @@ def call_of(name, function):
 
 
 def result_of(method):
-    annotation = inspect.signature(method, annotation_format=Format.STRING).return_annotation
-    return annotation.replace("AsyncIterator", "Iterator").split(" | ")
+    annotation = inspect.formatannotation(inspect.signature(method).return_annotation)
+    return re.sub(r"\w+\.", "", annotation).replace("AsyncIterator", "Iterator").split(" | ")
 
 
 def test_client_signatures() -> None:

@@ -172,7 +172,8 @@ def test_start_compiles_no_module(engine: Engine, image: str) -> None:
     program = """
 import dns.resolver, gossip.cli.run_node, os, sys
 import gossip.frontends.memcached.connection, gossip.frontends.redis.connection
-files = [module.__cached__ for module in sys.modules.values() if getattr(module, "__cached__", None)]
+specs = [getattr(module, "__spec__", None) for module in sys.modules.values()]
+files = [spec.cached for spec in specs if spec and spec.cached]
 print(len(files) > 100, [file for file in files if not os.path.exists(file)])
 """
     assert run_python(engine, image, program) == "True []\n"
