@@ -1,6 +1,6 @@
 """The markers by which tests share the cluster. `.ci/kubernetes` runs several tests at once, each in its own namespace.
 
-- A test that stops a machine or DNS, or that measures speed, has the marker `alone`. These run last, one at a time.
+- A test that stops a machine or DNS, or that busy neighbours would fail, is marked `alone`. These run last, one by one.
 - Tests with `CORDONS` run one after the other, and so do those with `FILLS_A_MAP`.
 - The tests of a file run in order, unless they are `independent`, as the tests of both groups must be.
 """

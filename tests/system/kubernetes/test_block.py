@@ -20,7 +20,7 @@ from tests.packaging.manifests.rules import quantity
 from tests.support.releases import PREVIOUS_RELEASE, write_release
 from tests.system.kubernetes.application import NAME, PROGRAM, SELECTOR, Application, kubectl, wait_until
 from tests.system.kubernetes.images import PUBLISHED, TAGS
-from tests.system.kubernetes.sharing import CORDONS, FILLS_A_MAP
+from tests.system.kubernetes.sharing import CORDONS
 
 pytestmark = pytest.mark.independent
 
@@ -251,7 +251,7 @@ def test_sorted_env_stalls_the_rollout_until_it_is_undone():
 
 
 @pytest.mark.release
-@FILLS_A_MAP
+@pytest.mark.alone  # the last pod has 30 s to hand a full map over
 def test_full_map_survives_a_default_rollout_and_the_loss_of_its_last_pod_within_its_memory_request():
     def metrics(pod):
         text = application.in_pod(pod, METRICS)

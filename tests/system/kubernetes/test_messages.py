@@ -7,7 +7,7 @@ import pytest
 from tests.system.kubernetes.application import NAME, Application, Document, wait_until
 from tests.system.kubernetes.chat import missed_messages
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.alone]
 
 CHAT = Path(__file__).with_name("chat.py").read_text()
 
