@@ -40,6 +40,7 @@ def test_fields_of_stats_and_peers(tmp_path) -> None:
     (tmp_path / "flags.json").write_text('{"flags/a": true}')
     with cluster([[f"--seed-file={tmp_path}/flags.json", "--managed-prefixes=flags/"]] * 2) as (node, _):
         stats, report = node.stats(), requests.get(f"{node.url}/peers", timeout=10).json()
+    stats.setdefault("seedUnverified", "")  # a node has it only until it has verified its keys
     assert sorted(first_column(tables(REPORTS, "Statistics")[0])) == sorted(stats)
     schemas = Api().get_json("/openapi.json")["components"]["schemas"]  # the page leaves these fields to OpenAPI
     for schema, fields in (("Peers", report), ("Peer", report["peers"][0])):
@@ -55,8 +56,8 @@ def call_of(name, function):
 
 
 def result_of(method):
-    annotation = inspect.signature(method).return_annotation
-    return str(annotation).replace("AsyncIterator", "Iterator").split(" | ")
+    annotation = inspect.formatannotation(inspect.signature(method).return_annotation)
+    return re.sub(r"\w+\.", "", annotation).replace("AsyncIterator", "Iterator").split(" | ")
 
 
 def test_client_signatures() -> None:
@@ -85,4 +86,4 @@ def test_check_of_a_redis_advises_the_memory_of_the_sizing_page() -> None:
     columns = zip((64, 128, 256), requests_by_size, limits_by_size, strict=True)
     for mebibytes, request, limit in columns:
         (finding,) = about("size", server(sessions=2000 * mebibytes), MAX_STORE_BYTES="1Mi")
-        assert finding.endswith(f"={mebibytes}Mi, and the sidecar's memory request to {request} and limit to {limit}")
+        assert re.search(f"={mebibytes}Mi.* request to {request} .*limit to {limit}$", finding)

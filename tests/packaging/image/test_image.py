@@ -44,6 +44,11 @@ def test_both_builders_can_build_the_image(engine: Engine, image: str, buildkit:
     assert result.returncode == 0, result.stderr
 
 
+def test_image_has_the_python_of_the_dockerfile(engine: Engine, image: str) -> None:
+    printed = engine.run(f"docker run --rm --network none --entrypoint python {image} --version")
+    assert printed.startswith(f"Python {base_image.python_version()}.")
+
+
 def test_published_port_serves_the_map(engine: Engine, container: str) -> None:
     assert len(REQUESTS) == 3
     for example in REQUESTS:
@@ -134,7 +139,7 @@ import importlib.util, shutil
 print([m for m in {modules} if importlib.util.find_spec(m)], [p for p in {programs} if shutil.which(p)])
 """
     assert run_python(engine, image, program) == "[] []\n"
-    in_base = run_python(engine, base_image.TAG, program)
+    in_base = run_python(engine, base_image.tag(), program)
     assert in_base == "['pip', 'ensurepip'] ['pip', 'pip3']\n", "the build removed them"
 
 
@@ -167,7 +172,8 @@ def test_start_compiles_no_module(engine: Engine, image: str) -> None:
     program = """
 import dns.resolver, gossip.cli.run_node, os, sys
 import gossip.frontends.memcached.connection, gossip.frontends.redis.connection
-files = [module.__cached__ for module in sys.modules.values() if getattr(module, "__cached__", None)]
+specs = [getattr(module, "__spec__", None) for module in sys.modules.values()]
+files = [spec.cached for spec in specs if spec and spec.cached]
 print(len(files) > 100, [file for file in files if not os.path.exists(file)])
 """
     assert run_python(engine, image, program) == "True []\n"

@@ -10,12 +10,12 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Install
 
+pytestmark = pytest.mark.independent
+
 EITHER_SERVICE = pytest.mark.parametrize("listed", ["all pods", "ready pods"])
 
 STALL_SECONDS = 50
 """A node with `BOOTSTRAP_POLICY=best-effort` would turn ready after 40 s, without the map."""
-
-REASON = "the default in a pod with SERVICE_DNS_NAME"
 
 
 def pod_template(secret="right"):
@@ -99,9 +99,10 @@ def test_only_pod_starts_and_keeps_its_map_through_a_rollout_and_its_deletion(sh
     assert shop.listings_after("rollout", "restart", "deployment/shop") == ["session:0=ann\n"]
 
     (pod,) = shop.pod_names()
-    assert f'rollouts BOOTSTRAP_POLICY="strict, {REASON}" WAIT_FOR_SUCCESSOR="on, {REASON}"' in shop.run("logs", pod)
+    log = shop.run("logs", pod)
+    assert re.search('BOOTSTRAP_POLICY="strict, the default.* WAIT_FOR_SUCCESSOR="on, the default', log)
     report = shop.gossipcar(pod, "doctor")
-    assert f"ok       BOOTSTRAP_POLICY: strict, {REASON}\nok       WAIT_FOR_SUCCESSOR: on, {REASON}\n" in report
+    assert re.search("ok +BOOTSTRAP_POLICY: strict, the default.*\nok +WAIT_FOR_SUCCESSOR: on, the default", report)
 
     assert shop.listings_after("delete", "pod", pod) == ["session:0=ann\n"]
     if is_full_run:

@@ -26,7 +26,7 @@ from tests.system.kubernetes.application import Application, wait_until
 from tests.system.kubernetes.images import PUBLISHED
 from tests.system.kubernetes.installs import Install, replace_application
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.release, pytest.mark.independent]
 
 UPGRADE, ROLL_BACK = (command.partition(" #")[0] for command in commands(HELM_PAGE, "helm rollback"))
 FIRST = {"flags/beta": "on", "flags/limit": 20, "flags/old": "on"}
@@ -76,7 +76,7 @@ class Shop:
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             self._wait_for(step, flags, seconds=0)
-            time.sleep(2)
+            time.sleep(4)
 
     def check(self, step, flags, seconds=120):
         began = time.monotonic()
@@ -85,7 +85,7 @@ class Shop:
 
     def _wait_for(self, step, flags, seconds):
         listing = "".join(f"{key}={value}\n" for key, value in sorted(flags.items()))
-        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=2)
+        wait_until(lambda: self.in_each_pod("keys", "--prefix=flags/", "--values") == {listing}, seconds, step, pause=5)
         assert {text.count("=ann") for text in self.in_each_pod("keys", "--prefix=session:", "--values")} == {100}
 
 
@@ -115,6 +115,7 @@ def test_with_helm_and_a_config_map_that_has_one_key_for_each_flag(tmp_path):
         shop.check("a change", SECOND)
 
 
+@pytest.mark.early
 def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_release(tmp_path):
     copy_idle_chart(tmp_path)
     template = tmp_path / "templates" / "deployment.yaml"
@@ -134,10 +135,10 @@ def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_rele
             return {"the expiry of 'flags/sale' must be" in text for text in findings}
 
         shop.ship({"flags/sale": {"value": "on", "expiry": 3600}}, UPGRADE)  # only the nodes refuse this file
-        wait_until(lambda: doctors_name_the_mistake() == {True}, 150, "the broken file", pause=2)
+        wait_until(lambda: doctors_name_the_mistake() == {True}, 150, "the broken file", pause=5)
         shop.check("a broken file", FIRST, seconds=0)
         application.shell(ROLL_BACK, tmp_path)
-        wait_until(lambda: doctors_name_the_mistake() == {False}, 150, "the restored file", pause=2)
+        wait_until(lambda: doctors_name_the_mistake() == {False}, 150, "the restored file", pause=5)
         shop.check("the rollback of a broken file", FIRST, seconds=0)
 
         edit(template, '"command": ', '"readinessProbe": {"exec": {"command": ["false"]}}, "command": ')
@@ -149,6 +150,7 @@ def test_with_helm_through_an_upgrade_a_rollback_a_broken_file_and_a_failed_rele
         shop.check("a failed release", FIRST, seconds=150)
 
 
+@pytest.mark.early
 def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(["python", "-c", CRASH]))
     with Application("flags") as application:
@@ -171,6 +173,7 @@ def test_with_kubectl_through_a_crashing_application_and_a_rollout(tmp_path):
             assert report.endswith("nothing is wrong\n")
 
 
+@pytest.mark.early
 def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises_the_gauge(tmp_path):
     (tmp_path / "shop.yaml").write_text(deployment_with(IDLE))
     template = parse(deployment_with(["python", "-c", "pass"]))[0]["spec"]["template"]
@@ -197,7 +200,7 @@ def test_put_outlasts_a_short_job_with_the_changed_file_and_a_broken_file_raises
         assert shop.gauges() == [0, 0, 0]
 
         shop.ship(SECOND, APPLY.replace("--from-env-file=flags.env", "--from-file=flags.json"))
-        wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=2)
+        wait_until(lambda: shop.gauges() == [1, 1, 1], 120, "the gauge of a broken file", pause=5)
         shop.check("a broken file", killed, seconds=0)
 
 
