@@ -38,7 +38,7 @@ def test_pages_that_messages_manifests_and_comments_name_exist() -> None:
 
 
 def test_pages_that_alerts_and_messages_of_earlier_releases_name_exist() -> None:
-    command = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md(#[a-z0-9-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
+    command = ["git", "grep", "-ohE", r"docs/[a-z/-]+\.md(#[a-z0-9_-]+)?", *RELEASES.values(), "--", "gossip", "deploy"]
     named = {*subprocess.check_output(command, cwd=ROOT, text=True).split()}
     assert "docs/runbook.md#what-the-doctor-finds" in named
     assert [link for link in sorted(named) if not exists(link, README)] == []
