@@ -26,7 +26,7 @@ class DamagedFile(Exception):
 
 
 class Input(io.RawIOBase):
-    """The bytes of a file or a pipe, whose `start` is known in advance. `peek` may return too few from a pipe."""
+    """A file or a pipe whose first bytes are read ahead into `start`, because `peek` may return too few from a pipe."""
 
     def __init__(self, stream: io.BufferedIOBase) -> None:
         self._stream = stream
@@ -58,8 +58,8 @@ class Input(io.RawIOBase):
         """Returns the content of gzip data. Raises gzip's errors."""
         if self._position is None:
             return Input(gzip.GzipFile(fileobj=io.BufferedReader(self)))
-        # The checksum is at the end, and damaged data may still look like records. So read a file twice; a pipe can't
-        # be.
+        # The checksum is at the end, and damaged data may still look like records. So verify a file before reading
+        # it. A pipe can be read only once.
         self._stream.seek(self._position)
         with gzip.GzipFile(fileobj=self._stream, mode="rb") as content:
             while content.read(_CHUNK_BYTES):

@@ -25,7 +25,7 @@ SHARED_SETTINGS = {
 
 
 def shared_values(settings: Settings) -> dict[str, str]:
-    """Returns a node's values of the shared settings, by name. Equal values have equal texts, also in 0.16.
+    """Returns a node's values of the shared settings, by name. 0.16 writes equal values with the same texts.
 
     It leaves out the wait setting of a closed port, and CLUSTER_NAME, which each message between nodes has anyway.
     It also leaves out an empty CACHE_PREFIXES.

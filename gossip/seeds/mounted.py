@@ -54,8 +54,8 @@ class Content:
     def digest(self) -> str:
         """Identifies the keys and values, whatever their order and the file's format.
 
-        It covers a folder's values as typed, as in 0.16. With two digests for one folder, a starting pod would apply
-        that folder again, and so undo each `put`.
+        It covers a folder's values as typed, as 0.16 does. If two releases gave one folder different digests, a
+        starting pod would apply that folder again, and so undo each `put`.
         """
         hashed = hashlib.sha256()
         for key in sorted(self.seeds):

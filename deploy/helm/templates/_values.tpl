@@ -21,7 +21,7 @@
 {{ (kindIs "map" $image | ternary $image dict).pullPolicy | default "IfNotPresent" }}
 {{- end }}
 
-{{/* Fails the render if a value of the seed hook is set, because the seed file's keys would not follow it. */}}
+{{/* Fails the render if a value of the removed seed hook is set, because it would silently have no effect. */}}
 {{- define "gossipcar.refuseRemovedValues" -}}
 {{- range $name, $value := pick .Values.gossipcar "seedPrune" "seedHookPodSpec" -}}
   {{- if not (kindIs "invalid" $value) -}}

@@ -72,7 +72,7 @@ class QueryReviewer:
     """Reviews the queries of one route."""
 
     def __init__(self, parameters: Sequence[Parameter], is_read: bool) -> None:
-        """On a route that `is_read`, a name that resembles no parameter is taken for a cache buster."""
+        """If `is_read`, an unknown name that resembles no parameter counts as a cache buster."""
         self._parameters = {parameter.name: parameter for parameter in (*parameters, FORMAT)}
         self._by_fold = {fold(name): parameter for name, parameter in self._parameters.items() if name != "k"}
         self._plain = {b"", b"format=json", *(f"{each.name}=".encode() for each in parameters)}

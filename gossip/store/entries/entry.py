@@ -62,8 +62,8 @@ DERIVED_ORIGIN = 0
 """The origin of a counter's fold."""
 
 RESTORED_ORIGIN = 2**32
-"""The origin of a managed key's value that directly follows an expired or evicted write. It lies above the origins
-of a fold's revisions."""
+"""The origin of a seed that replaces a managed key's expired or evicted write. It is higher than the origins of a
+fold's revisions."""
 
 UNDATED_ORIGINS = DERIVED_ORIGIN, RESTORED_ORIGIN
 """The origins of values that no client has written, and whose stamps don't say when the key changed."""
