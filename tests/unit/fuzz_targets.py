@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, cast
+from unittest import mock
 
 from gossip.frontends.http.access import AccessControl
 from gossip.frontends.http.formats.url import parse_path_key, parse_query
@@ -144,7 +145,8 @@ def _answers_of_memcached(pieces: Iterator[bytes]) -> bytes:
 
 def run_redis_commands(data: bytes) -> None:
     """Run all commands of a Redis client. The replies must not depend on how the bytes are split into pieces."""
-    assert _replies_of_redis(iter([data])) == _replies_of_redis(_short_pieces(data))
+    with mock.patch("gossip.frontends.redis.commands.info.resident_bytes", return_value=2**25):  # for INFO
+        assert _replies_of_redis(iter([data])) == _replies_of_redis(_short_pieces(data))
 
 
 def _replies_of_redis(pieces: Iterator[bytes]) -> bytes:
