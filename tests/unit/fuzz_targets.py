@@ -1,5 +1,6 @@
 """Functions for the fuzzer. An exception from one of them, such as an AssertionError, is a bug."""
 
+import os
 import random
 import re
 from collections.abc import Callable, Iterator
@@ -145,7 +146,10 @@ def _answers_of_memcached(pieces: Iterator[bytes]) -> bytes:
 
 def run_redis_commands(data: bytes) -> None:
     """Run all commands of a Redis client. The replies must not depend on how the bytes are split into pieces."""
-    with mock.patch("gossip.frontends.redis.commands.info.resident_bytes", return_value=2**25):  # for INFO
+    with (  # INFO reports the memory and the CPU time of this process
+        mock.patch("gossip.frontends.redis.commands.info.resident_bytes", return_value=2**25),
+        mock.patch("os.times", return_value=os.times()),
+    ):
         assert _replies_of_redis(iter([data])) == _replies_of_redis(_short_pieces(data))
 
 
