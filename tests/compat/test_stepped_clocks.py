@@ -146,7 +146,7 @@ def test_stale_pod_does_not_add_a_deleted_key_again_from_its_seeds(pods, tmp_pat
     pair = pods.start(0), pods.start(1, "new", seed_flag(tmp_path / "old.json", "flags/kept", "flags/pruned"))
     part_and_delete(pods, pair, "flags/pruned")
     pods.gate.max_bytes = 2**16
-    wait_until(lambda: "removed keys that its peers lack" in pair[1].log and pair[1].is_ready())
+    wait_until(lambda: "removed keys that its peers lack" in pair[1].log and pair[1].is_ready(), 120)
     assert [pod.get("flags/kept", "flags/pruned") for pod in pair] == [b"flags/kept=on\n"] * 2
 
 

@@ -157,7 +157,8 @@ class _Run:
         """The earliest and the latest monotonic time at which a `SHORT` TTL set since the last `Wait` expires; 0 if no
         such TTL was set."""
         self.was_slow = False
-        """Whether a `SHORT` TTL may have passed before its `Wait`, or a write may have missed its acks."""
+        """Whether a `SHORT` TTL may have passed before its `Wait`, a write may have missed its acks, or a read may have
+        overtaken a renewal."""
 
     def play(self, steps: Sequence[Step]) -> None:
         """Runs the steps on the nodes and on Redis, then compares all keys. Raises Difference at the first mismatch."""
@@ -204,6 +205,7 @@ class _Run:
                     self._compare_reply(*inner, when="in EXEC, ")
                 return
         if not self._agree(command, reply, expected_reply):
+            self.was_slow |= _may_lack_renewal(name, reply, expected_reply)
             args = [arg + self._suffix if isinstance(arg, Key) else arg for arg in command.args]
             expected_reply = "one error" if OVERSIZED in args else _brief.repr(expected_reply)
             raise Difference(
@@ -270,6 +272,12 @@ class _Run:
             lines = b"\r\nDEL %b\r\n%b" % (self._resolve(Key("a")), encode("INCR", self._resolve(Key("b"))))
             return (lines + b"x" * 1000) * 8400
         return arg.encode()
+
+
+def _may_lack_renewal(name: str, reply: object, expected_reply: object) -> bool:
+    """Returns whether a reply may be the TTL from before a renewal, which is answered before other pods have it."""
+    are_ttls = name in _TIME_UNITS and isinstance(reply, int) and isinstance(expected_reply, int)
+    return are_ttls and 0 < reply < expected_reply <= 2 * reply
 
 
 def _for_redis(args: tuple[str, ...]) -> tuple[str, ...]:

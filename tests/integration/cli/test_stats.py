@@ -26,7 +26,7 @@ def test_no_value_breaks_a_parser_that_splits_at_each_equals_sign(tmp_path):
         with Client(node.url, timeout=10) as client:
             stats = client.stats()
     assert raw["cachePrefixes"] == printed["cachePrefixes"] == "v\\u003d2:"
-    assert "--from-env-file=" in json.loads(raw["warnings"])[-1]["text"]
+    assert "SEED_FILE=" in json.loads(raw["warnings"])[-1]["text"]
     assert (stats["cachePrefixes"], stats["managedPrefixes"]) == ("v=2:", "a=b/")
     assert stats["seedImport"] == f"gossipcar import '{path}' --only a=b/ --prune a=b/"
     assert json.loads(stats["warnings"])[-1]["text"].startswith(f"the changed SEED_FILE={path} cannot be used")

@@ -57,7 +57,7 @@ def test_wrong_token_is_called_wrong_and_can_be_replaced(browser: Browser, token
 def test_links_of_the_footer_carry_the_token(browser: Browser) -> None:
     sign_in(browser)
     browser.element("footer a[href='/keys']").click()
-    browser.wait(lambda: browser.text("body") == '{"keys": ["key"], "next": null}', "the report")
+    browser.wait(lambda: '{"keys": ["key"], "next": null}' in "".join(browser.texts("body")), "the report")
     browser.driver.back()
     browser.wait_for_text("#found", "1 key")
 

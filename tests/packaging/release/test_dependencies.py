@@ -49,9 +49,12 @@ def test_each_package_for_development_and_builds_is_pinned_to_a_version_that_it_
             assert versions.get(canonicalize_name(wanted.name), "0") in wanted.specifier, f"run .ci/pin for {wanted}"
 
 
-def test_ci_tests_with_the_python_of_the_image() -> None:
-    version = (ROOT / ".python-version").read_text().strip()
-    assert f"ARG PYTHON=python:{version}-slim" in (ROOT / "Dockerfile").read_text()
+def test_ci_tests_with_the_oldest_python_and_that_of_the_image() -> None:
+    oldest = (ROOT / ".python-version").read_text().strip()
+    assert f'requires-python = ">={oldest}"' in (ROOT / "pyproject.toml").read_text()
+    versions = "".join(re.findall(r"^(?:IMAGE_)?PYTHON=.*\n", (ROOT / ".ci" / "run").read_text(), re.MULTILINE))
+    printed = subprocess.check_output(["bash", "-c", versions + "echo $PYTHON $IMAGE_PYTHON"], cwd=ROOT, text=True)
+    assert printed == "3.14 3.15\n"
 
 
 def test_sbom_is_valid_and_lists_what_runs() -> None:
