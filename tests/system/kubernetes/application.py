@@ -154,7 +154,8 @@ class Application:
         notebook = list(yaml.safe_load_all(NOTEBOOK))
         notebook[-1]["spec"]["containers"][0]["command"] = ["python", "-c", PROGRAM, "notebook"]
         self._apply(notebook)
-        self.run("wait", "--for=condition=Ready", "pod/notebook")
+        # The pod may get a machine that the previous test has just switched on again.
+        self.run("wait", "--for=condition=Ready", "pod/notebook", "--timeout=120s", seconds=130)
         return self
 
     def __exit__(self, *error: object) -> None:
