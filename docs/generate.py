@@ -20,10 +20,11 @@ from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import DEBUGGING_ALTERNATIVES, NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES
-from gossip.keyspace.needed_acks import AWAITED_KINDS, WriteKind
+from gossip.keyspace.needed_acks import AWAITED_KINDS
 from gossip.node import open_node
 from gossip.observability.near_limit import Limit
 from gossip.store.keys.sessions import SESSION_KEYS
+from gossip.store.write_kind import WriteKind
 
 DOCS = Path(__file__).parent
 DEPLOY = DOCS.with_name("deploy")

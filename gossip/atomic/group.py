@@ -23,6 +23,10 @@ from gossip.net.errors import NeedsThread
 from gossip.store.draft import Draft
 from gossip.store.entries.work import MAX_SHORT_WORK
 from gossip.store.errors import WriteRefused, detached
+from gossip.sync.push.wait_setting import WaitSetting
+
+type View = Callable[[Draft, WaitSetting], object]
+"""Returns the argument for a command that runs on a draft, given its client's wait setting."""
 
 MAX_GROUP_JOBS, MAX_GROUP_KEYS, MAX_GROUP_KEYS_BYTES = 128, 256, 64 * 1024
 """The most jobs, keys, and bytes of keys in a group. A single job may have more keys."""
@@ -82,8 +86,8 @@ class Group:
         self.keys |= new_keys
         self._key_bytes += sum(map(len, new_keys))
 
-    def run(self, draft: Draft, view: object, cpu_seconds: Callable[[], float]) -> set[bytes]:
-        """Runs the jobs on the draft, and notes each job's outcome in the job. `view` is the commands' argument.
+    def run(self, draft: Draft, view: View, cpu_seconds: Callable[[], float]) -> set[bytes]:
+        """Runs the jobs on the draft, and notes each job's outcome in the job.
 
         Returns the further keys that jobs have found. Another call, with a new draft, replaces the outcomes.
         """
@@ -134,11 +138,11 @@ def _has_taken_effect(job: Job) -> bool:
     return job.is_done or (job.has_run and not job.late_deletes)
 
 
-def _try(job: Job, draft: Draft, view: object) -> bool:
+def _try(job: Job, draft: Draft, view: View) -> bool:
     """Calls a job's command, and stores its result or error in the job. Returns False if the job must be deferred."""
     shown_time = draft.shown_time
     try:
-        job.result = job.command(draft if job.takes_draft else view)
+        job.result = job.command(draft if job.takes_draft else view(draft, job.wait))
         draft.fit_into_store()
     except NeedsThread:
         job.is_slow = True

@@ -37,7 +37,7 @@ from gossip.atomic.coordinator import (
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
 from gossip.atomic.folding import Folder
-from gossip.atomic.group import MAX_SHARED_REFUSALS, Group
+from gossip.atomic.group import MAX_SHARED_REFUSALS, Group, View
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
@@ -89,8 +89,7 @@ class Environment:
     """Whether `LocalNode.isolate` may block now."""
     cpu_seconds: Callable[[], float]
     """Returns the CPU time of the calling thread."""
-    view: Callable[[Draft], object]
-    """Returns the argument for the commands that run on a draft."""
+    view: View
     on_group: Callable[[], object]
     """Is called for each group that starts."""
 
@@ -247,7 +246,7 @@ class Scheduler:
         self._resume(running, None)
 
     def _run(self, group: Group, draft: Draft) -> set[bytes]:
-        return group.run(draft, self._environment.view(draft), self._environment.cpu_seconds)
+        return group.run(draft, self._environment.view, self._environment.cpu_seconds)
 
     # Driving a coordinator
 

@@ -10,28 +10,28 @@ With a number as the wait setting, deletes reserve nothing, so fills wait.
 
 A *renewal* only extends a TTL that has long to run (`gossip.store.retention.ttl`). A client that has chosen a number or
 `majority` has asked for its writes to outlast a failure, so its renewals wait.
+
+A *rewrite* is a Redis client's plain write of the bytes that its key has at this node, with a later expiry. Many
+frameworks rewrite the session in each page view. As an ordinary write at a cut-off pod, that would undo a log-out.
+
+| wait setting | a rewrite is | because |
+| --- | --- | --- |
+| `all` | a TTL change for a session key, or else an ordinary write | as a TTL change, it loses to unacked writes |
+| `majority` | an ordinary write that first reserves its key | a minority then stores nothing |
+| a number | an ordinary write | the node may lack any answered write |
+
+The rewrite of a cache key is always an ordinary write, because fills are unacked.
 """
 
 from collections.abc import Mapping
 from enum import Enum
 
+from gossip.store.write_kind import CHANGE, FILL, RENEWAL, WriteKind
 from gossip.sync.push.wait_setting import ALL, MAJORITY, NO_WAIT, WaitSetting
 
 
-class WriteKind(Enum):
-    """What a write has done. The values of this enum and of `Writer` are the labels of the manual's table."""
-
-    FILL = "a *fill*: a plain write of one missing key under `CACHE_PREFIXES`"
-    RENEWAL = "a [renewal](#renewals)"
-    CHANGE = "any other change"
-
-
-# Looking a member up in its enum is too slow for the fast paths.
-FILL, RENEWAL, CHANGE = WriteKind
-
-
 class Writer(Enum):
-    """A client's protocol and wait setting, as far as they decide which of its writes wait."""
+    """A client's protocol and wait setting, as far as they decide which of its writes wait. The values are labels."""
 
     PORT_WITH_ALL = "Redis or memcached with `all`"
     PORT_WITH_MAJORITY = "with `majority`"

@@ -21,13 +21,12 @@ from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import integer_of
-from gossip.store.entries.attributes import expiry_of, replace_expiry, split_attributes
+from gossip.store.entries.attributes import split_attributes
 from gossip.store.entries.entry import DERIVED_ORIGIN, Condition, Entry, has_value
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.retention.blind_deletes import Situation
-from gossip.store.retention.ttl import only_extends
 from gossip.store.store import Store
 
 _SHARD_BYTES = 19
@@ -196,18 +195,6 @@ class Draft:
         entry = Entry(self.stamp, self._store.node_id, value, attributes)
         self._overwrite(key, state, entry)
         return entry, state.entry is None
-
-    def extend(self, key: bytes, value: bytes, attributes: bytes) -> bool:
-        """Changes only the key's expiry, if writing this value would only extend its TTL. Returns whether it did."""
-        state, expiry = self._use(key), expiry_of(attributes)
-        entry = state.entry
-        if not (entry and only_extends(entry, value, attributes, self._now)):
-            return False
-        if state.is_changed or self.is_counter(key):
-            return False
-        extended = entry._replace(attributes=replace_expiry(entry.attributes, expiry))
-        self._set(key, state._replace(entry=extended, replays=(lambda old: replace_expiry(old.attributes, expiry),)))
-        return True
 
     def write_droppable(self, key: bytes, value: bytes, attributes: bytes) -> None:
         """Writes a value that `fit_into_store` may drop."""

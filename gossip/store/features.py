@@ -273,9 +273,11 @@ class FeatureHooks(Hooks):
 
     @override
     def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
+        stamp = entry.stamp
+        if old and stamp == old.stamp and entry.expires_at != old.expires_at:
+            self._evictor.touch(key)  # a TTL change is a use, which must outlast the node that has served it
         # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Seeds, and
         # the entries that the bootstrap copies, are older than this node.
-        stamp = entry.stamp
         is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
         if (
             is_new_write

@@ -89,9 +89,9 @@ class History:
 
     def _renew(self) -> None:
         node, key = self.rng.choice(self.world.nodes), self.rng.choice(KEYS)
-        entry = node.store.set_expiry(key, self._some_expiry())
-        if entry and node is self.disconnected:
-            self.written_alone.add(entry[:2])
+        changed = node.store.set_expiry(key, self._some_expiry())
+        if changed and node is self.disconnected:
+            self.written_alone.add(changed.entry.write_id)
         self.world.run(self.rng.uniform(0, 8))
 
     def _some_expiry(self) -> int:

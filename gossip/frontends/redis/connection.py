@@ -127,6 +127,8 @@ class RedisConnection(CommandConnection[Request, Reply]):
         if not (request and command and command.is_on_database and command.keys is FIRST_ARG and len(request) > 1):
             return None
         match command.label, request[1:]:
+            case _ if self._executor.reserves_rewrites:
+                pass
             case "setex", [name, ttl, value]:
                 return "setex", strings.setex, (database, name, ttl, value), name
             case "set", [name, value]:

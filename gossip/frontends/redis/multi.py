@@ -169,7 +169,7 @@ class TransactionRunner:
         # Planning reads the keys.
         self._executor.await_access(transaction.effect, is_slow_work(transaction.argument_work))
         try:
-            return transaction.plan(self._session.database, self._watched.versions)
+            return transaction.plan(self._executor, self._session.database, self._watched.versions)
         except WriteRefused as error:
             raise CommandError(
                 f"EXECABORT Transaction discarded because of: {error_for(error)}", is_reported=True

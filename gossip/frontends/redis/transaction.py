@@ -11,6 +11,7 @@ from gossip.frontends.redis.commands.spec import READ_WORK, WRITE_WORK, CommandS
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES
 from gossip.frontends.redis.resp.replies import CommandError, OverLimit
 from gossip.keyspace.effect import ATOMIC, CONDITIONAL, NONE, READ, READ_WRITE, Effect
+from gossip.keyspace.executor import Executor
 from gossip.keyspace.keys import check_key
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
@@ -79,7 +80,7 @@ class Transaction:
         """Whether each command works on keys, unlike SELECT or PUBLISH, which take effect after a job's commit."""
         return all(command.is_on_database for command, _ in self.commands)
 
-    def plan(self, database: Database, watched: Collection[bytes]) -> Plan:
+    def plan(self, executor: Executor, database: Database, watched: Collection[bytes]) -> Plan:
         """Returns the keys that the queued commands use, how large their values may become, and their effect.
 
         `database` is the one selected before the first command, and `watched` has the keys of WATCH. Raises
@@ -111,6 +112,8 @@ class Transaction:
             reads = not command.writes or (bool(values) and command.effect(args) >= READ)
             if (command.writes and not read.isdisjoint(keys)) or (reads and not written.isdisjoint(keys)):
                 effect = max(effect, CONDITIONAL)
+            if command.value_index:
+                effect = max(effect, executor.effect_of_overwrite(keys[0], args[command.value_index]))
             if reads:
                 read.update(keys)
             if command.writes:

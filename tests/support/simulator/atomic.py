@@ -168,7 +168,7 @@ class Node:
             start_thread=self._start_thread,
             keys_are_locked=lambda: False,
             cpu_seconds=self.now,
-            view=lambda draft: draft,
+            view=lambda draft, wait: draft,
             on_group=lambda: None,
         )
         self._scheduler = scheduler = Scheduler(

@@ -30,7 +30,7 @@ class Pod(ExitStack):
         """Runs commands in which `@` is the key: HTTP if they have a path, memcached in lower case, or else Redis."""
         for command in commands.replace("@", key).split("; "):
             name, *args = command.split(" ")
-            if name in ("PUT", "POST"):
+            if name in ("PUT", "POST", "DELETE"):
                 path, *body = args
                 assert self.api.request(name, path, *map(str.encode, body)).status < 300, command
             elif name.islower():

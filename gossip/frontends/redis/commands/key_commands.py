@@ -109,12 +109,13 @@ def _expire(unit: bytes) -> CommandSpec:
         return expiry.new_expiry(database, args[1], unit) if allows_extension else 0
 
     row = _write(partial(expiry.expire, unit=unit), 2, ANY_NUMBER)
-    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry, renewal_reply=1)
+    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry)
 
 
-def _overwrite(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
-    """Returns the row of a command such as SETEX, which does not depend on existing values."""
-    return _write(run, min_args, max_args, sizes, names)._replace(effect=having(OVERWRITE))
+def _overwrite(run: Handler, min_args: int, max_args: int, value_index: int) -> CommandSpec:
+    """Returns the row of a command such as SETEX, which stores one value whatever its key holds."""
+    row = _write(run, min_args, max_args, _argument(value_index))
+    return row._replace(effect=having(OVERWRITE), value_index=value_index)
 
 
 def _conditional(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
@@ -301,10 +302,10 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     ),
     b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
     b"DELEX": _write(strings.delex, 1, ANY_NUMBER)._replace(effect=lambda args: ATOMIC if args[1:] else CHECKED),
-    b"SET": _write(strings.set_, 2, ANY_NUMBER, _argument(1))._replace(effect=_effect_of_set),
-    b"SETEX": _overwrite(strings.setex, 3, 3, _argument(2)),
-    b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, _argument(2)),
-    b"MSET": _overwrite(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
+    b"SET": _overwrite(strings.set_, 2, ANY_NUMBER, value_index=1)._replace(effect=_effect_of_set),
+    b"SETEX": _overwrite(strings.setex, 3, 3, value_index=2),
+    b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, value_index=2),
+    b"MSET": _write(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG)._replace(effect=having(OVERWRITE)),
     b"MSETNX": _conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
     b"SETNX": _conditional(strings.setnx, 2, 2, _argument(1)),
     b"GETSET": _whole_values(_conditional(strings.getset, 2, 2, _argument(1))),

@@ -132,7 +132,7 @@ def test_seed_gets_a_ttl_and_still_loses_to_any_write() -> None:
     run(stores.c, ("SET", 8))
     run(stores.b, INCR)
     stores.move_to(1)
-    renewed = stores.a.set_expiry(KEY, at(60))
+    renewed = stores.a.set_expiry(KEY, at(60)).entry
     assert seed
     assert renewed
     assert write_of(renewed) == write_of(seed)
@@ -223,7 +223,7 @@ def test_expiry_in_the_past_ends_a_counter() -> None:
     stores.run_in_turn(("SETEX", 60), INCR)
     ended = stores.a.change_attributes(KEY, lambda entry: replace_expiry(entry.attributes, NOON))
     assert ended
-    assert ended.value == b"101"
+    assert ended.entry.value == b"101"
     stores.converge()
     assert stores.states() == {None}
 

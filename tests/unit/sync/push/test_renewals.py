@@ -19,7 +19,7 @@ def renew(cluster, *keys, value=b"v", age_seconds=60):
         cluster.store.outbox.discard([key])
         for store in cluster.stores.values():
             store.merge([(key, entry)])
-        cluster.store.set_expiry(key, NOON + 900 * MICROS, on_renewal=lambda _: None)
+        cluster.store.set_expiry(key, NOON + 900 * MICROS)
         batch = cluster.renewals.add(key, len(value), age_seconds)
     return batch
 
