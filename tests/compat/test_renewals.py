@@ -51,7 +51,7 @@ def renew(node, key, value):
     assert ask(node, "SET", key, value, "EX", HOUR + 1000) == "+OK"
 
 
-@pytest.mark.parametrize("value", [b"ann", LONG], ids=["short", "long"])
+@pytest.mark.parametrize("value", [b"ann", LONG], ids=["short", "session:long"])
 def test_renewal_needs_no_ack_and_reaches_the_peers(pods, value):
     node, key = pods.nodes[0], f"session:{len(value)}"
     assert ask(node, "SET", key, value, "EX", HOUR) == "+OK"
@@ -72,33 +72,33 @@ def test_wait_counts_a_renewal(pods):
 
 def test_peers_get_no_long_value_again_for_its_renewals(pods):
     node, *peers = pods.nodes
-    assert ask(node, "SET", "long", LONG, "EX", HOUR) == "+OK"
+    assert ask(node, "SET", "session:long", LONG, "EX", HOUR) == "+OK"
     before = sum(map(received_bytes, peers))
-    expires_at = ask(node, "EXPIRETIME", "long")
+    expires_at = ask(node, "EXPIRETIME", "session:long")
     for _ in range(20):
         expires_at += 10
-        assert ask(node, "SET", "long", LONG, "EXAT", expires_at) == "+OK"
-        wait_until(lambda wanted=expires_at: all(ask(peer, "EXPIRETIME", "long") == wanted for peer in peers))
+        assert ask(node, "SET", "session:long", LONG, "EXAT", expires_at) == "+OK"
+        wait_until(lambda wanted=expires_at: all(ask(peer, "EXPIRETIME", "session:long") == wanted for peer in peers))
     received = sum(map(received_bytes, peers)) - before
     assert 0 < received < 5 * len(LONG), "whole, they would take 40 MB; a sync may happen to send a few"
 
 
 def test_pod_that_stops_hands_its_renewals_over(pods):
     node, *peers = pods.nodes
-    assert ask(node, "SET", "handed over", "ann", "EX", HOUR) == "+OK"
-    renew(node, "handed over", "ann")
+    assert ask(node, "SET", "session:handed over", "ann", "EX", HOUR) == "+OK"
+    renew(node, "session:handed over", "ann")
     node.process.send_signal(signal.SIGTERM)
     node.process.wait(60)
     with pods.killed(0):
-        assert are_renewed(peers, "handed over")
+        assert are_renewed(peers, "session:handed over")
 
 
 def test_session_outlasts_a_crash_right_after_its_renewal(pods):
-    assert ask(pods.nodes[0], "SET", "crash", "ann", "EX", HOUR) == "+OK"
-    renew(pods.nodes[0], "crash", "ann")
+    assert ask(pods.nodes[0], "SET", "session:crash", "ann", "EX", HOUR) == "+OK"
+    renew(pods.nodes[0], "session:crash", "ann")
     with pods.killed(0):
         pass
-    assert [ask(node, "GET", "crash") for node in pods.nodes] == [b"ann"] * 3
+    assert [ask(node, "GET", "session:crash") for node in pods.nodes] == [b"ann"] * 3
 
 
 @pytest.mark.parametrize("writer", [0, 1], ids=["same pod", "other pod"])
