@@ -13,7 +13,7 @@ from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
 from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.response import HttpError
-from gossip.seeds.guard import explain_refusal_by_any_map
+from gossip.seeds.guard import explain_refusal_without_map
 from gossip.seeds.reader import seeded_store
 from gossip.store.errors import StoreFull
 from gossip.store.layer import store_limits
@@ -55,10 +55,10 @@ def _check_export(batches: Iterable[Batch], store: Store) -> int:
 def _check_seeds(source: SeedSource, settings: Settings, name: str, prefixes: Sequence[str]) -> int:
     """Returns the number of keys. Raises DamagedFile or StoreFull."""
     items, form = read_seed_file(source, settings, lambda text: warn(f"{name}: {text}"))
-    if problem := explain_refusal_by_any_map([prefix.encode() for prefix in prefixes], form):
+    if problem := explain_refusal_without_map([prefix.encode() for prefix in prefixes], form):
         raise DamagedFile(problem)
     for prefix in prefixes:
         if not any(key.startswith(prefix.encode()) for key in items):
-            warn(f"{name}: no key begins with {prefix!r}, so the file would delete all such keys")
+            warn(f"{name}: no key begins with {prefix!r}, so the file deletes all such keys, or is refused")
     seeded_store(items, settings)
     return len(items)

@@ -44,24 +44,29 @@ def guarded(
     """Yields a file's batches, unless the guard refuses the file. Raises DamagedFile.
 
     `live` are the map's keys that `--prune` may delete, and `form` is None for an export. Batches are held back until
-    one keeps a live key. They stay in memory, because a pipe can be read only once, and a sidecar has no writable disk.
+    they satisfy the guard. They stay in memory, because a pipe can be read only once, and a sidecar has no writable
+    disk.
     """
     # Imported here, so that the other commands start quickly.
-    from gossip.seeds.guard import explain_refusal
+    from gossip.seeds.guard import Effect, explain_refusal, outermost, refused_effects
 
+    effects = [
+        Effect(prefix, {key for key in map(str.encode, live) if key.startswith(prefix)}, keeps_key=False)
+        for prefix in outermost(map(str.encode, prefixes))
+    ]
     held: list[Batch] = []
-    held_bytes, keeps_key = 0, False
-    while live and not keeps_key and (batch := next(batches, None)):
+    held_bytes = 0
+    while (refused := refused_effects(effects, form)) and (batch := next(batches, None)):
         if held_bytes > MAX_HELD_BYTES:
             raise DamagedFile(
-                f"up to line {batch.first_line}, it keeps none of the keys that --prune would delete, and it is too "
-                "large to look further; if it is the right file, import it without --prune first"
+                f"up to line {batch.first_line}, it keeps none of the keys under {refused[0].prefix.decode()}, and it "
+                "is too large to look further; if it is the right file, import it without --prune first"
             )
-        keeps_key = any(key in live for key in _unexpired_keys(batch))
+        kept = {key.encode() for key in _unexpired_keys(batch) if key in live}
+        effects = [each if kept.isdisjoint(each.deleted) else each._replace(keeps_key=True) for each in effects]
         held.append(batch._replace(lines=zlib.compress(batch.lines, level=1)))
         held_bytes += len(held[-1].lines)
-    deleted = {key.encode() for key in live}
-    if problem := explain_refusal([prefix.encode() for prefix in prefixes], deleted, keeps_key, form):
+    if problem := explain_refusal(effects, form):
         raise DamagedFile(problem)
     yield from (batch._replace(lines=zlib.decompress(batch.lines)) for batch in held)
     yield from batches

@@ -90,7 +90,7 @@ class SeedDrift:
 
     def _describe_drift(self, keys: set[bytes]) -> str:
         return (
-            f"SEED_FILE differs from the map for {self._name_keys(keys)}; the map keeps its values until all pods are "
-            "lost; the mounted file may be two minutes behind its source: see "
+            f"SEED_FILE differs from the map for {self._name_keys(keys)}; the file has only initial values for these "
+            "keys, which replace no write; the mounted file may be two minutes behind its source: see "
             "docs/use/flags.md#initial-values"
         )

@@ -1,13 +1,16 @@
 """The guard against a wrong seed file, for managed keys and for `import --prune`.
 
-The rule: a file is refused if it would delete all of the map's keys under the prefixes. All prefixes count together.
-The only exception is a file that says `{}`.
+The rule: a file is refused if it would delete all of the map's keys under one of the prefixes. The exceptions:
 
-Invariant: apart from `{}`, only the file's effect decides. Its `Form` merely supplies the likely cause in the message.
+- A file that says `{}` may delete all keys.
+- A file that keeps a key under another prefix may drop a prefix's only key, unless it has that key without the prefix.
+
+Invariant: apart from these, only the file's `Effect` decides. Its `Form` merely supplies the likely cause.
 """
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+import shlex
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, Protocol
 
@@ -18,7 +21,8 @@ from gossip.store.keys.flags import FLAG_PREFIX
 
 _EMPTY_FOLDER = "the folder has no file that could be a key; check the path, and that the ConfigMap exists"
 
-_TO_REPLACE_ALL = "to replace them on purpose, keep one of them in the file for one change, or delete them first"
+_ON_PURPOSE = "to replace them on purpose, keep one of them in the file for one change; to empty a prefix, run `{}`"
+_IF_UNUSED = "if the map has no such keys, name only the other prefixes with --prune"
 _TO_DELETE_ALL = "a file that says {} deletes them all"
 
 _DOCUMENT = re.compile(rb".+\.(json|ya?ml|env|properties|toml)", re.IGNORECASE)
@@ -43,32 +47,75 @@ class Form(NamedTuple):
         """The keys as the file has them, without SEED_PREFIX."""
         return [key.removeprefix(self.seed_prefix.encode()) for key in self.seeds]
 
+    def has_name(self, name: bytes) -> bool:
+        """Returns whether `names` includes a name."""
+        return self.seed_prefix.encode() + name in self.seeds
+
     @property
     def is_empty_object(self) -> bool:
         """Whether the file says `{}`. Kubernetes and Docker mount an empty folder for a source that is missing."""
         return not (self.seeds or self.is_folder)
 
 
-def explain_refusal(prefixes: Sequence[bytes], deleted: Collection[bytes], keeps_key: bool, form: Form | None) -> str:
-    """Returns why a file is refused; empty if it may be applied. `form` is None for an export.
+class Effect(NamedTuple):
+    """What a file would do to the map's keys under one prefix."""
 
-    `deleted` are the map's keys that the file would delete. `keeps_key` says whether the file has a key that the map
-    has under one of the prefixes.
-    """
-    if keeps_key or not deleted or (form and form.is_empty_object):
+    prefix: bytes
+    deleted: Collection[bytes]
+    """The keys that the file would delete, if it keeps none."""
+    keeps_key: bool
+    """Whether the file has a key that the map has under the prefix."""
+
+
+def outermost(prefixes: Iterable[bytes]) -> list[bytes]:
+    """Returns the prefixes that are judged: those that begin with no other one."""
+    distinct = dict.fromkeys(prefixes)
+    return [prefix for prefix in distinct if sum(map(prefix.startswith, distinct)) == 1]
+
+
+def refused_effects(effects: Sequence[Effect], form: Form | None) -> list[Effect]:
+    """Returns the effects for which a file is refused; none if it may be applied. `form` is None for an export."""
+    if form and form.is_empty_object:
+        return []
+    emptying = [effect for effect in effects if effect.deleted and not effect.keeps_key]
+    keeps_key = any(effect.keeps_key for effect in effects)
+    return [effect for effect in emptying if not (keeps_key and _drops_only_key(effect, form))]
+
+
+def _drops_only_key(effect: Effect, form: Form | None) -> bool:
+    if len(effect.deleted) != 1:
+        return False
+    (key,) = effect.deleted
+    return not (form and form.has_name(key.removeprefix(effect.prefix)))
+
+
+def explain_refusal(effects: Sequence[Effect], form: Form | None) -> str:
+    """Returns why a file is refused; empty if it may be applied. `form` is None for an export."""
+    if not (refused := refused_effects(effects, form)):
         return ""
-    effect = f"it would delete the keys under {_join(prefixes)}, and keep none ({name_keys(deleted)})"
+    prefixes, deleted = [effect.prefix for effect in refused], {key for effect in refused for key in effect.deleted}
+    problem = f"it would delete the keys under {_join(prefixes)}, and keep none ({name_keys(deleted)})"
     cause = form and _likely_cause(form, prefixes, deleted)
-    to_delete_all = "" if form and form.is_folder else _TO_DELETE_ALL  # in a folder, such a file would be a key
-    return "; ".join(filter(None, (effect, cause, _TO_REPLACE_ALL, to_delete_all)))
+    commands = (shlex.join(["gossipcar", "delete", "--prefix", prefix.decode()]) for prefix in prefixes)
+    on_purpose = _ON_PURPOSE.format("` and `".join(commands))
+    # In a folder, `{}` would be a key. And beside a prefix that keeps a key, it would delete too much.
+    suits_empty_object = not (form and form.is_folder) and not any(effect.keeps_key for effect in effects)
+    return "; ".join(filter(None, (problem, cause, on_purpose, _TO_DELETE_ALL if suits_empty_object else "")))
 
 
-def explain_refusal_by_any_map(prefixes: Sequence[bytes], form: Form) -> str:
-    """Returns why each map that has keys under the prefixes refuses the file; empty if that depends on the map."""
-    if not prefixes or form.is_empty_object or _has_key_under(prefixes, form):
+def explain_refusal_without_map(prefixes: Sequence[bytes], form: Form) -> str:
+    """Returns why `import --check` refuses a file; empty if the verdict is left to the map.
+
+    A prefix without keys in the file may be unused. So the file is refused only if it also has keys outside all
+    prefixes, or no key at all.
+    """
+    unused = [prefix for prefix in outermost(prefixes) if not _has_key_under([prefix], form)]
+    is_within = bool(form.seeds) and all(key.startswith(tuple(prefixes)) for key in form.seeds)
+    if not unused or is_within or form.is_empty_object:
         return ""
-    effect = f"it has no key under {_join(prefixes)}, so a map that has such keys refuses it"
-    return "; ".join(filter(None, (effect, _likely_cause(form, prefixes, deleted=()))))
+    problem = f"it has no key under {_join(unused)}, so a map with several such keys refuses it"
+    cause = _likely_cause(form, unused, deleted=())
+    return "; ".join(filter(None, (problem, cause, _IF_UNUSED if _has_key_under(prefixes, form) else "")))
 
 
 def explain_form(form: Form) -> str:

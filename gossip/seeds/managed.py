@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from gossip.clock import MonotonicSeconds, format_time
 from gossip.context import Context
-from gossip.seeds.guard import Form, explain_refusal
+from gossip.seeds.guard import Effect, Form, explain_refusal, outermost
 from gossip.seeds.key_names import KeyNames, name_keys
 from gossip.seeds.mounted import Content, MountedFile
 from gossip.seeds.prefix import ManagedPrefix
@@ -37,8 +37,7 @@ class ManagedKeys:
         """Call this while the store is empty."""
         self._settings = settings = context.settings
         prefixes = [prefix.encode() for prefix in settings.managed_prefixes] if settings.seed_file else []
-        outermost = [prefix for prefix in prefixes if sum(map(prefix.startswith, prefixes)) == 1]
-        self._prefixes = [ManagedPrefix(store, prefix, settings.my_pod_name) for prefix in outermost]
+        self._prefixes = [ManagedPrefix(store, prefix, settings.my_pod_name) for prefix in outermost(prefixes)]
         self._store = store
         self._file = file
         self._now = context.now
@@ -183,10 +182,12 @@ class ManagedKeys:
 
         A file that waits for its rivals deletes nothing. So a mount that lags behind a replacement gives no warning.
         """
-        deleted = {key for each in self._prefixes for key in each.keys_to_delete(gone)}
-        keeps_key = bool(deleted) and any(each.keeps_key() for each in self._prefixes)
+        deleted = {each: each.keys_to_delete(gone) for each in self._prefixes}
+        if not any(deleted.values()):
+            return ""
+        effects = [Effect(each.prefix, keys, each.keeps_key()) for each, keys in deleted.items()]
         form = Form(content.seeds, self._settings.seed_prefix, content.is_folder)
-        problem = explain_refusal([each.prefix for each in self._prefixes], deleted, keeps_key, form)
+        problem = explain_refusal(effects, form)
         return problem and f"SEED_FILE is not applied, because {problem}"
 
     def _explain_full_map(self) -> str:

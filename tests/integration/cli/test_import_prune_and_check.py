@@ -133,6 +133,34 @@ def test_file_that_has_a_live_flag_without_its_prefix_deletes_nothing(client, im
     assert (status, "write 'flags/a' in place of 'a'" in error, [*client.keys()]) == (4, True, BEFORE)
 
 
+@pytest.mark.parametrize(
+    ("text", "prefix"), [('{"a": true, "config/a": 2}', "flags/"), ('{"flags/a": true, "a": 2}', "config/")]
+)
+def test_file_whose_keys_lack_one_of_two_prefixes_deletes_nothing_and_fails_the_check(
+    text, prefix, client, import_file
+):
+    for status, _, error in (
+        import_file(text, "--prune=config/", "--prune=flags/"),
+        check(MANAGED_PREFIXES="config/,flags/"),
+    ):
+        assert (status, error) == (4, Like(f"... under {prefix}, ... write '{prefix}a' in place of 'a', ..."))
+    assert {key: entry.value for key, entry in client.entries()} == dict.fromkeys(BEFORE, b"1")
+
+
+@pytest.mark.parametrize("is_export", [False, True])
+def test_one_of_two_prefixes_is_emptied_only_as_the_refusal_advises(is_export, node, client, import_file):
+    text, options = export_of(["config/a"]) if is_export else '{"config/a": 2}', ["--prune=config/", "--prune=flags/"]
+    status, _, error = import_file(text, *options)
+    assert (status, "`gossipcar delete --prefix flags/`" in error, [*client.keys()]) == (4, True, BEFORE)
+    assert run_command(node.url, "delete", "--prefix", "flags/")[0] == 0
+    assert (import_file(text, *options)[0], client.get("config/a")) == (0, b"2")
+
+
+def test_prefix_within_another_is_not_judged_alone(client, import_file):
+    client.put("flags/older", "1")
+    assert import_file(SEEDS, "--prune=flags/", "--prune=flags/old")[:2] == (0, b"imported 2 keys; pruned 2 keys\n")
+
+
 def test_last_key_of_a_second_prefix_can_be_removed(client, import_file):
     options = "--prune=flags/", "--prune=config/"
     assert import_file('{"flags/a": false}', *options)[:2] == (0, b"imported 1 key; pruned 2 keys\n")
@@ -163,10 +191,11 @@ def test_file_that_keeps_no_key_changes_nothing(text, node, client):
     assert {key: entry.value for key, entry in client.entries()} == dict.fromkeys(BEFORE, b"1")
 
 
-def test_export_whose_last_batch_keeps_a_key_is_imported_whole(node):
-    text = export_of([*(f"b/{number}" for number in range(1100)), "flags/a"])
-    result = run_command(node.url, "import", "--prune=flags/", stdin=text.encode())
-    assert result == (0, b"imported 1,101 keys; pruned 1 key\n", "")
+@pytest.mark.parametrize("options", [[], ["--prune=config/"]], ids=["one prefix", "two prefixes"])
+def test_export_whose_last_batch_keeps_a_key_is_imported_whole(options, node):
+    text = export_of(["config/a", *(f"b/{number}" for number in range(1100)), "flags/a"])
+    result = run_command(node.url, "import", "--prune=flags/", *options, stdin=text.encode())
+    assert result == (0, b"imported 1,102 keys; pruned 1 key\n", "")
 
 
 def test_export_that_is_too_large_to_hold_back_changes_nothing_and_its_advice_works(client, import_file, monkeypatch):

@@ -28,7 +28,8 @@ class _Put(NamedTuple):
 
 
 def name_of(file):
-    return file["flags/file"]
+    """Returns a file's name, also if its flags lack their prefix; None for a map without flags."""
+    return file.get("flags/file") or file.get("file")
 
 
 def flags_of(sidecar):
@@ -83,6 +84,8 @@ class Checks:
     def on_application(self, sidecar):
         """A file is applied at most once for each order."""
         name, now = name_of(flags_of(sidecar)), self._timeline.now
+        if name is None:
+            raise Violation("lost flags", f"{sidecar} deletes the flags, and nobody has ordered that")
         (last_name, last_time), self._last_application = self._last_application, (name, now)
         if name == last_name and now - last_time <= ROUND_SECONDS:
             self.excuses.add(Excuse.SAME_FILE_AT_ONCE)
@@ -110,7 +113,7 @@ class Checks:
         for sidecar in sidecars:
             if flags_of(sidecar) != flags:
                 raise Violation("wrong flags", f"{sidecar} differs from {sidecars[0]}")
-        for key in sorted({*file, *flags, *self._puts}):
+        for key in sorted(key for key in {*file, *flags, *self._puts} if key.startswith("flags/")):
             if flags.get(key) not in (allowed := self._allowed_values(key, file)):
                 raise Violation("wrong flags", f"{key} is {flags.get(key)}, and not one of {allowed}")
         self._quiet_file, self._orders, self._applications, self._awaited = file, [], Counter(), None

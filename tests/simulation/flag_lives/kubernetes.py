@@ -5,6 +5,7 @@ import os
 from dataclasses import replace
 from functools import partial
 
+from tests.simulation.flag_lives.checks import name_of
 from tests.simulation.lives.kubernetes import Deployment
 
 SYNC_SECONDS = 60, 90
@@ -66,7 +67,7 @@ class MountingDeployment(Deployment):
             new.write_text(json.dumps(file))
             os.utime(new, ns=(0, self._timeline.wall_micros() * 1000))
             new.replace(self._folder / pod.name)
-            self._note(pod.name, f"mounts {file['flags/file']}")
+            self._note(pod.name, f"mounts {name_of(file)}")
 
     def _settings_of(self, pod):
         return replace(super()._settings_of(pod), seed_file=str(self._folder / pod.name))

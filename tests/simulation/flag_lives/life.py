@@ -40,6 +40,8 @@ class FlagLife(logging.Handler):
         self._releases = [_Release(self._new_file(), 1)]
         """The history in git. A rollback removes its end."""
         self._rolled_back = []
+        self._has_slipped = False
+        """Whether the operator has shipped a wrong file, of which pods may warn."""
         self._checks = Checks(self.timeline, self._releases[0].file, is_generated)
         self.excuses = self._checks.excuses
 
@@ -67,7 +69,7 @@ class FlagLife(logging.Handler):
         settings = settings_with(
             BOOTSTRAP_POLICY="strict",
             GOSSIP_INTERVAL=str(ROUND_SECONDS),
-            MANAGED_PREFIXES="flags/",
+            MANAGED_PREFIXES="config/,flags/",
             cluster_name="shop",
             service_dns_name="peers",
             peer_secret_file="secret",
@@ -107,11 +109,12 @@ class FlagLife(logging.Handler):
         if record.levelno >= logging.ERROR:
             raise Violation("error", f"{sidecar} has logged an error: {record.msg}")
         if record.msg == "applied SEED_FILE":
-            self._note(sidecar, "applies its file")
-            self._checks.on_application(sidecar)
+            if record.prefix == "flags/":
+                self._note(sidecar, "applies its file")
+                self._checks.on_application(sidecar)
         elif "SEED_FILE" in record.msg:
             self._note(sidecar, f"warns: {record.problem}")
-            if not self._is_generated:
+            if not (self._is_generated or self._has_slipped):
                 raise Violation("false alarm", f"{sidecar} warns of a healthy file")
 
     def _watch(self, sidecar):
@@ -132,7 +135,7 @@ class FlagLife(logging.Handler):
 
     def _new_file(self):
         flags = {key: self._rng.choice(["on", "off"]) for key in KEYS if self._rng.random() < 0.8}
-        return {"flags/file": f"file {next(self._files)}", **flags}
+        return {"flags/file": f"file {next(self._files)}", **flags, "config/greeting": "hello"}
 
     def _order(self, verb):
         file, revision = self._releases[-1]
@@ -153,6 +156,16 @@ class FlagLife(logging.Handler):
         self.release()
         self._note(f"revision {self.deployment.template.revision}", "fails")
         self.deployment.failing_revisions.add(self.deployment.template.revision)
+
+    def forget_the_prefix(self):
+        """Ships a file whose flags lack `flags/`, and takes it back after a quiet time. The slip is no order."""
+        self._has_slipped = True
+        file = {key.removeprefix("flags/"): value for key, value in self._new_file().items()}
+        self._note("operator", f"ships {name_of(file)} without the flags' prefix")
+        self.deployment.apply(file, next(self._revisions) if self._is_generated else self.deployment.template.revision)
+        self.deployment.run_job(seconds=12, is_closed=False)
+        self.be_quiet()
+        self._order("returns to")
 
     def roll_back(self):
         if len(self._releases) > 1:

@@ -1,5 +1,6 @@
 """Faults that the flags' lives must find. Each function plants one, with `patch` in place of `setattr`."""
 
+from gossip.seeds import guard
 from gossip.seeds.receipts import Receipt
 from tests.simulation.flag_lives import scripts
 from tests.simulation.lives.catalog import Faults
@@ -30,3 +31,12 @@ def rollback_cuts_no_ancestor(patch, replaced_by=Receipt.replaced_by):
 @fault(scripts.failed_release_is_rolled_back_and_tried_again, check="wrong flags")
 def older_file_never_wins(patch):
     patch(Receipt, "rivals_of", lambda *_: None)
+
+
+@fault(
+    scripts.flags_of_a_changed_file_lack_their_prefix,
+    scripts.flags_of_a_release_lack_their_prefix,
+    check="lost flags",
+)
+def all_prefixes_count_together(patch):
+    patch(guard, "_drops_only_key", lambda *_: True)

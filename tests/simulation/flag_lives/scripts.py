@@ -54,6 +54,16 @@ def failed_release_is_rolled_back_and_tried_again(life):
     life.retry()
 
 
+@script(is_generated=False)
+def flags_of_a_changed_file_lack_their_prefix(life):
+    life.forget_the_prefix()
+
+
+@script(is_generated=True)
+def flags_of_a_release_lack_their_prefix(life):
+    life.forget_the_prefix()
+
+
 @script(Excuse.SAME_FILE_AT_ONCE, is_generated=False)
 def two_pods_get_a_file_before_a_push_arrives(life):
     machine = life.network.machines[0]

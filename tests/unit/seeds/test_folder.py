@@ -164,7 +164,7 @@ def test_refusal_of_a_folder_advises_no_empty_object(tmp_path):
     node = Node(tmp_path)
     mount_config_map(tmp_path, {"flags.json": b"{}"})
     assert len(node.flags()) == 3
-    assert node.warnings[0].endswith("keep one of them in the file for one change, or delete them first")
+    assert node.warnings[0].endswith("`gossipcar delete --prefix flags/`")
 
 
 @pytest.mark.parametrize(

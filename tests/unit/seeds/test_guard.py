@@ -1,4 +1,4 @@
-"""A file that would delete managed keys, and keep none of those that the map has, is refused."""
+"""A file that would delete the keys under a managed prefix, and keep none of them, is refused."""
 
 import pytest
 
@@ -26,14 +26,17 @@ def keys_of(pod):
     ("prefixes", "file", "deleted"),
     [
         ("flags/", {"flags/beta": False, "flags/new": 1}, {"flags/pay:card"}),
-        ("flags/ canary/", {"flags/beta": False, "flags/pay:card": True}, {"canary/flags/beta", "canary/limit"}),
-        ("flags/ canary/", {"canary/limit": 1, "beta": True}, {"flags/beta", "flags/pay:card", "canary/flags/beta"}),
+        ("flags/ canary/", {"flags/beta": False, "canary/limit": 1}, {"flags/pay:card", "canary/flags/beta"}),
+        ("flags/ legacy:", {"flags/beta": False, "flags/pay:card": True}, {"legacy:a:b"}),
+        ("flags/ legacy:", {"flags/beta": False, "flags/pay:card": True, "legacy:c": 1, "d": 1}, {"legacy:a:b"}),
+        ("flags/ config/", {"flags/beta": False, "greeting": "hello"}, {"flags/pay:card"}),
+        ("canary/ canary/flags/", {"canary/limit": 1}, {"canary/flags/beta"}),
         ("flags/ legacy:", {}, {"flags/beta", "flags/pay:card", "legacy:a:b"}),
         ("config/", {"config/new": 1}, set()),
         ("config/", {"beta": True}, set()),
     ],
 )
-def test_file_that_keeps_a_key_or_deletes_none_or_is_an_empty_object_is_applied(cluster, prefixes, file, deleted):
+def test_file_that_empties_no_prefix_or_drops_its_only_key_or_says_so_is_applied(cluster, prefixes, file, deleted):
     pod = join(cluster, prefixes, file)
     assert (keys_of(pod), pod.report("warnings"), pod.gauge) == (LIVE.keys() - deleted | file.keys(), [], 0)
 
@@ -50,10 +53,16 @@ def test_file_that_keeps_a_key_or_deletes_none_or_is_an_empty_object_is_applied(
         ("flags/", "flags/", {"flags/beta": True}, "its keys have flags/ already; "),
         ("legacy:", "", {"feature:checkout": True}, "keep none ('legacy:a:b'); to replace"),
         ("flags/ config/", "", {"config/new": 1}, "keep none ('flags/beta', 'flags/pay:card'); to replace"),
+        ("flags/ canary/", "", {"canary/limit": 1, "beta": True}, "write 'flags/beta' in place of 'beta'"),
+        ("flags/ canary/", "", {"canary/limit": 1, "new": True}, "write 'flags/new' in place of 'new'"),
+        ("flags/ canary/", "", {"canary/limit": 1, "flag/beta": True}, "under flags/, and keep none ('flags/beta', "),
+        ("flags/ canary/", "", {"flags/beta": 1}, "under canary/, and keep none ('canary/flags/beta', 'canary/limit')"),
+        ("flags/ legacy:", "", {"flags/beta": 1, "a:b": 1}, "write 'legacy:a:b' in place of 'a:b'"),
+        ("flags/ legacy:", "", {"legacy:c": 1, "flags/new": 1}, "under flags/ and legacy:, and keep none"),
         ("flags/", "", {"flags/beta": {"value": "on", "expiry": 1_600_000_000_000_001}}, "'); to replace"),
     ],
 )
-def test_new_pod_with_a_file_that_keeps_no_key_changes_no_managed_key(cluster, prefixes, seed_prefix, file, cause):
+def test_new_pod_with_a_file_that_empties_a_prefix_changes_no_managed_key(cluster, prefixes, seed_prefix, file, cause):
     pod = join(cluster, prefixes, file, seed_prefix)
     (warning,) = pod.report("warnings")
     managed = {key for key in keys_of(pod) ^ LIVE.keys() if key.startswith(tuple(prefixes.split()))}
@@ -70,6 +79,39 @@ def test_refusal_says_how_to_replace_all_flags(cluster):
             "... says {} ..."
         )
     ]
+
+
+TWO_PREFIXES, CONFIG = ("config/", "flags/"), {"config/x": "1"}
+
+
+def test_running_pod_keeps_its_flags_if_only_they_lack_their_prefix(cluster):
+    pod = cluster.start({"flags/a": "on", "flags/b": "on"} | CONFIG, TWO_PREFIXES)
+    pod.mount({"a": True, "config/x": 2})
+    cluster.step()
+    pod.api.node.seeds.tick()
+    refusal, drift = pod.report("warnings")
+    assert (pod.flags, pod.store.get(b"config/x").value, pod.gauge) == ({"flags/a": "on", "flags/b": "on"}, b"1", 1)
+    assert refusal == Like(
+        "... under flags/, and keep none ('flags/a', 'flags/b'); ...`gossipcar delete --prefix flags/`"
+    )
+    assert "{}" not in refusal, "that file would empty config/, too"
+    assert ("'a' (no value)" in drift, "keeps" in drift) == (True, False)
+
+
+@pytest.mark.parametrize("step", [{"flags/old": "on"}, "delete"], ids=str)
+def test_one_of_two_prefixes_can_be_emptied_on_purpose(cluster, step):
+    pod = cluster.start(A | CONFIG, TWO_PREFIXES)
+    pod.mount(CONFIG)
+    cluster.step()
+    assert pod.flags == A
+    if step == "delete":
+        pod.api.delete("/keys?prefix=flags/")
+    else:
+        pod.mount(step | CONFIG)
+        cluster.step()
+        pod.mount(CONFIG)
+    cluster.step()
+    assert (keys_of(pod), pod.report("warnings")) == ({"config/x"}, [])
 
 
 @pytest.mark.parametrize("step", [OTHER | {"flags/old": "on"}, {}, "delete"], ids=str)
