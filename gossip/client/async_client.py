@@ -190,8 +190,8 @@ class AsyncClient(ComputingOperations):
         warning, such as the node's about a request; without it, the logger `gossip.client` gets each once.
 
         With `retry_for`, a request waits up to that long for a node that restarts. With or without it, a write
-        without a condition can be sent twice if its connection breaks. `add` and conditional writes are made at most
-        once.
+        without a condition can be sent again if its connection breaks. Conditional writes, `add`, `take`, `limit` and
+        `publish` are made at most once.
         """
         super().__init__(
             Connections(_connect, asyncio.sleep, _Semaphore, url, timeout, token, PerLoop, on_warning, retry_for)

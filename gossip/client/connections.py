@@ -149,8 +149,9 @@ class Connections:
         while True:
             try:
                 (response,) = await self._send_pooled(request, retries, pool)
-            except OSError:
-                if not (request.is_read and await retries.back_off()):
+            except OSError as error:
+                may_repeat = request.is_read or (request.is_idempotent and isinstance(error, ConnectionError))
+                if not (may_repeat and await retries.back_off()):
                     raise
             else:
                 if not (response.asks_for_retry and await retries.back_off()):
@@ -164,9 +165,6 @@ class Connections:
             except ConnectionError:
                 if not request.is_idempotent:
                     raise
-            # Either the node closed the idle connection just as it was reused, or it has died, and may have made the
-            # write. So don't wait for a restart.
-            return await self._exchange(await self._open(retries.deadline), [request], pool)
         return await self._exchange(await self._open_with_retries(retries), [request], pool)
 
     async def send_pipelined(self, requests: Sequence[HttpRequest]) -> list[HttpResponse]:

@@ -11,6 +11,8 @@ from .results import NotConfirmed, NotReachable, RequestRefused, refusal
 
 _USE_NODE_ADDRESS = "use the address that the node prints when it starts"
 
+_IDEMPOTENT_POSTS = frozenset(("/map", "/renew", "/import", "/export"))
+
 
 def not_a_node(url: str) -> NotReachable:
     """Returns the error for a response from `url` that no node would send."""
@@ -49,7 +51,9 @@ class HttpRequest(NamedTuple):
     @property
     def is_idempotent(self) -> bool:
         """Whether the request leaves the same map if it is made twice in a row."""
-        return self.method != "POST" and not self.headers.keys() & {"If-Match", "If-None-Match"}
+        if self.headers.keys() & {"If-Match", "If-None-Match"}:
+            return False
+        return self.method != "POST" or self.target.partition("?")[0] in _IDEMPOTENT_POSTS
 
 
 class HttpResponse(NamedTuple):

@@ -1,9 +1,10 @@
 """The client's option `retry_for`, with which a request waits for a node that restarts.
 
 Invariants:
-- At most once: a request is repeated only if it is a read, if it got no connection, or if the node has refused it
-  with 503, which writes nothing. A write whose response is missing may have been made. Only the one resend of
-  `connections.py`, which needs no option, can make an idempotent write twice.
+- Safe repeats: a request is repeated if it is a read, if it got no connection, or if the node has refused it with 503,
+  which writes nothing. A write whose connection has broken may have been made, so it is repeated only if it is
+  idempotent.
+- No repeat of a write that has timed out: the node may still make that write, even after the caller's next one.
 - Bounded: a request's wait for its turn, and its attempts with their timeouts, end within `retry_for`.
 """
 

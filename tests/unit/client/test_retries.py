@@ -1,4 +1,4 @@
-"""`retry_for` repeats only what can't have been made, and ends in time. `faults/table.py` has real restarts."""
+"""`retry_for` repeats only what may be made twice, and ends in time. `faults/table.py` has real restarts."""
 
 import asyncio
 import pickle
@@ -39,15 +39,69 @@ def test_write_that_the_node_has_refused_with_503_is_repeated(write):
 
 
 @each_write
-@pytest.mark.parametrize(
-    ("answer", "error"),
-    [(DISCONNECT, NotReachable), (response(503, b"upstream reset"), RequestRefused), (response(504), RequestRefused)],
-    ids=["no response", "503 of a proxy", "504"],
-)
-def test_write_that_may_have_been_made_is_not_repeated(write, answer, error):
-    with scripted_node([answer], [OK]) as node, Client(node.url, retry_for=60) as client, pytest.raises(error):
+@pytest.mark.parametrize("answer", [response(503, b"upstream reset"), response(504)], ids=["503 of a proxy", "504"])
+def test_write_with_another_error_is_not_repeated(write, answer):
+    with scripted_node([answer], [OK]) as node, Client(node.url, retry_for=60) as client, pytest.raises(RequestRefused):
         write(client)
     assert len(node.lines) == 1
+
+
+@pytest.fixture(params=KINDS)
+def kind(request):
+    yield request.param
+    stop_event_loop()
+
+
+REPEATED = {
+    "put": lambda client: client.put("a", "1"),
+    "put_many": lambda client: client.put_many({"a": "1"}),
+    "delete": lambda client: client.delete("a"),
+    "renew": lambda client: client.renew("a", 60),
+    "import_records": lambda client: client.import_records(b"{}"),
+}
+MADE_ONCE = {
+    "put if absent": lambda client: client.put("a", "1", if_none_match=True),
+    "delete if unchanged": lambda client: client.delete("a", if_match='"1-1"'),
+    "renew if unchanged": lambda client: client.renew("a", 60, if_match='"1-1"'),
+    "add": lambda client: client.add("a"),
+    "take": lambda client: client.take("a"),
+    "limit": lambda client: client.limit("a", max=1, per=1),
+    "publish": lambda client: client.publish("a", "1"),
+}
+COUNTS = response(200, b'{"created": 1, "overwritten": 0, "imported": 1, "expired": 0}', ETAG)
+
+
+@pytest.mark.parametrize("name", REPEATED)
+def test_plain_write_whose_connection_breaks_is_repeated(kind, name):
+    answer = response(204) if name == "delete" else COUNTS
+    with scripted_node([OK, DISCONNECT], [DISCONNECT], [answer]) as node, connect(kind, node, retry_for=60) as client:
+        client.get("a")  # leaves a connection in the pool
+        REPEATED[name](client)
+    assert (len(node.lines), len({*node.lines[1:]})) == (4, 1)
+
+
+@pytest.mark.parametrize("write", MADE_ONCE.values(), ids=MADE_ONCE)
+def test_other_write_whose_connection_breaks_is_not_repeated(kind, write):
+    with scripted_node([OK, DISCONNECT], [OK]) as node, connect(kind, node, retry_for=60) as client:
+        client.get("a")
+        with pytest.raises(NotReachable):
+            write(client)
+    assert len(node.lines) == 2
+
+
+@pytest.mark.slow
+def test_put_that_has_timed_out_is_not_repeated(kind):
+    accepted = []
+
+    def hang(connection):
+        accepted.append(connection)
+        never_answer(connection)
+
+    with TinyServer(hang) as server:
+        node = SimpleNamespace(url=f"http://{server.address}")
+        with connect(kind, node, 0.1, retry_for=60) as client, pytest.raises(NotReachable, match="timed out"):
+            client.put("a", "1")
+    assert len(accepted) <= 1
 
 
 def test_reads_and_streams_are_repeated_without_a_response():
@@ -118,7 +172,6 @@ def test_invalid_retry_for_is_refused(seconds):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
 def test_request_waits_for_its_turn_until_its_own_deadline(kind, monkeypatch):
     """A write with a long `wait_timeout` has the only turn."""
     monkeypatch.setattr(connections, "ACK_TURNS", 1)
@@ -130,18 +183,17 @@ def test_request_waits_for_its_turn_until_its_own_deadline(kind, monkeypatch):
         connection.sendall(OK)
 
     with TinyServer(answer_at_the_end) as server, ThreadPoolExecutor(1) as thread:
-        with connect(kind, SimpleNamespace(url=f"http://{server.address}"), retry_for=0.5) as client:
+        node = SimpleNamespace(url=f"http://{server.address}")
+        with connect(kind, node, retry_for=0.5) as client:
             first = thread.submit(client.add, "a", wait=1, wait_timeout=30)
             wait_until(lambda: requests)
             with pytest.raises(NotReachable, match="timed out"):
                 client.add("b", wait=1, wait_timeout=0.1)
             has_ended.set()
             assert (first.result(), len(requests)) == (1, 1)
-        stop_event_loop()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
 def test_request_keeps_waiting_for_its_turn_when_another_has_timed_out(kind, monkeypatch):
     monkeypatch.setattr(connections, "LOCAL_TURNS", 1)
     requests = []
@@ -153,12 +205,12 @@ def test_request_keeps_waiting_for_its_turn_when_another_has_timed_out(kind, mon
                 connection.sendall(OK)
 
     with TinyServer(ignore_writes) as server, ThreadPoolExecutor(1) as thread:
-        with connect(kind, SimpleNamespace(url=f"http://{server.address}"), 0.5, retry_for=60) as client:
+        node = SimpleNamespace(url=f"http://{server.address}")
+        with connect(kind, node, 0.5, retry_for=60) as client:
             write = thread.submit(client.add, "a")
             wait_until(lambda: requests)
             assert client.get("a") == b"1"
             assert isinstance(write.exception(), NotReachable)
-        stop_event_loop()
 
 
 def test_end_of_keep_doesnt_wait_for_the_node():
