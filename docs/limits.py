@@ -14,6 +14,7 @@ from gossip.frontends.redis.commands.sets import MAX_UNION_MEMBERS
 from gossip.frontends.redis.resp.parser import ARG_OVERHEAD_BYTES, MAX_ARGS
 from gossip.frontends.redis.scripts import limits as scripts
 from gossip.input.json_input import MAX_ITEMS
+from gossip.net.http.streaming import MAX_BACKLOG_BYTES
 from gossip.net.limits import Limits
 from gossip.parsing.units import format_size
 from gossip.pubsub import broker
@@ -71,6 +72,11 @@ LIMITS = {
         ("connections", _setting("MAX_CONNECTIONS"), "[a wait, and at last 503](http.md#connections)"),
         ("watchers and subscribers", _setting("MAX_WATCHERS"), "503"),
         ("their channels or keys together", "about 16,000 channels or 65,000 keys; more with MAX_WATCHERS", "503"),
+        (
+            "their unread events together",
+            f"{_size(MAX_BACKLOG_BYTES)}; an event for several watchers counts once",
+            "all streams wait, and the slowest readers are disconnected within seconds",
+        ),
     ],
     "Redis commands": [
         (

@@ -3,8 +3,10 @@
 - Non-blocking sends: the thread never waits for a client. Bytes that a socket does not accept stay with the stream, and
   the feed is not asked for more until they are sent. A slow client thus costs the memory of one chunk, however far
   behind it is.
-- Slow clients are dropped: a client that reads nothing for too long is disconnected. So are the slowest clients, if the
-  unsent chunks of all streams exceed their limit.
+- Bounded backlog: equal large chunks are stored once. While the unsent chunks of all streams exceed their limit, the
+  backlog is *full*, and no feed is asked for more.
+- Slow clients are dropped: a client that reads nothing for too long is disconnected. A full backlog delays all streams,
+  so its clients have less time.
 - Batching: a short burst of changes goes at once, and a lasting load in batches (`gossip.pacing`).
 - Bounded feeds: this module limits the memory for the keys and channels of all feeds, and `gossip.net.http.backlog`
   limits their send queues.
@@ -35,6 +37,18 @@ from gossip.threads import THREAD_STOP_SECONDS, join
 
 MAX_BACKLOG_BYTES = 32 * 2**20
 """Memory limit in bytes for the partly sent data of all streamed HTTP responses (watches, subscriptions) together."""
+
+_STALL_SECONDS = 1.0
+"""While the backlog is full: seconds for which a client may read nothing."""
+
+_MAX_FULL_SECONDS = 3.0
+"""Seconds after which a full backlog also disconnects clients that read."""
+
+_FULL_POLL_SECONDS = 0.1
+"""While the backlog is full: seconds between two looks for stalled clients."""
+
+_SHARED_BYTES = 64 * 1024
+"""A smaller chunk is not worth comparing with the chunks of all streams."""
 
 _FEED_BYTES, _MIN_FEEDS_BYTES = 32 * 1024, 8 * 2**20
 """The memory limit for the watched keys and subscribed channels of all streams: bytes for each allowed stream, and the
@@ -210,7 +224,10 @@ class Streamer:
         self._stopping = False
         self._streams: dict[Stream, None] = {}
         self._awake: dict[Stream, None] = {}
-        """The streams whose feeds don't sleep. Only these cost time in each pass."""
+        """The streams whose feeds don't sleep. Only these cost time in each pass. A stream that gets a chunk moves to
+        the end, so that all have their turn at a full backlog."""
+        self._full_since: float | None = None
+        """Since when the backlog is full, in monotonic seconds; None while it has room."""
         self._alarm_at = _NEVER
         """When to look for sleeping feeds that are due. No sleeping feed has an earlier deadline."""
         self._has_changes = False
@@ -324,6 +341,8 @@ class Streamer:
             self._send_batch(now)
         else:
             self._serve_streams(now, collected=False)
+        if self._full_since is not None:
+            self._make_room(time.monotonic(), self._full_since)
 
     def _send_batch(self, now: float) -> None:
         self._has_changes, chunks_before = False, self._chunks_sent
@@ -342,19 +361,19 @@ class Streamer:
             elif not stream.unsent:
                 if collected or now >= stream.feed.deadline:
                     self._send(stream, now)
-            elif now >= stream.last_progress + self._timeout:
-                self._disconnect_if_stalled(stream, now)
+            elif now >= stream.last_progress + self._timeout and self._probe_stall(stream, now):
+                log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
+                self._disconnect(stream)
 
     @property
     def _collect_at(self) -> float:
         return self._pacer.next_at if self._has_changes else _NEVER
 
-    def _disconnect_if_stalled(self, stream: Stream, now: float) -> None:
+    def _probe_stall(self, stream: Stream, now: float) -> bool:
+        """Tries to send, and returns whether the socket has accepted nothing."""
         # Linux reports a socket as writable only when a third of its buffer is free, so only a send shows progress.
         self._send(stream, now)
-        if stream.unsent and stream.last_progress < now:
-            log.warning(self._messages.read_nothing, extra={"seconds": self._timeout})
-            self._disconnect(stream)
+        return bool(stream.unsent) and stream.last_progress < now
 
     def _wake_overdue(self, now: float) -> None:
         self._awake.update((stream, None) for stream in self._streams if now >= stream.feed.deadline)
@@ -365,6 +384,8 @@ class Streamer:
         self._awake[stream] = None
 
     def _seconds_to_wait(self, now: float) -> float | None:
+        if self._full_since is not None:
+            return _FULL_POLL_SECONDS
         deadlines = (
             stream.last_progress + self._timeout if stream.unsent else stream.feed.deadline for stream in self._awake
         )
@@ -387,7 +408,7 @@ class Streamer:
             self._send(stream, now)
 
     def _send(self, stream: Stream, now: float) -> None:
-        """Sends a stream's chunks until it has no more or the socket is full. `now` is in monotonic seconds."""
+        """Sends a stream's chunks until it has no more, or the socket or the backlog is full. `now` is monotonic."""
         if stream not in self._streams:
             # The client was disconnected after the selector had reported its socket as ready.
             return
@@ -398,6 +419,8 @@ class Streamer:
                     self._remove(stream)
                     stream.server.process_request(stream.connection, stream.connection.address)
                     return
+                if self._full_since is not None:
+                    break
                 chunk = stream.feed.next_chunk(now)
                 if not chunk:
                     if stream.feed.sleep(partial(self._wake_stream, stream)):
@@ -408,7 +431,9 @@ class Streamer:
                     # Stop counting this stream towards the limit on open streams before the client sees its end,
                     # because the client may open a new stream at once.
                     self._uncount(stream)
-                stream.set_chunk(chunk, now)
+                now = time.monotonic()  # the time for encoding must not count against the client
+                stream.set_chunk(self._shared(chunk), now)
+                self._awake[stream] = self._awake.pop(stream)
                 self._chunks_sent += 1
             stream.register(self._selector)
         except OSError:
@@ -416,24 +441,33 @@ class Streamer:
         except Exception:
             log.exception(self._messages.failed)
             self._disconnect(stream)
-        if stream.unsent:
-            self._limit_backlog(stream)
+        if stream.unsent and self._full_since is None and not self._has_room():
+            self._full_since = time.monotonic()
 
-    def _limit_backlog(self, newest: Stream) -> None:
-        """Disconnects the slowest clients, until the partly sent chunks of all streams fit into `MAX_BACKLOG_BYTES`.
+    def _shared(self, chunk: bytes) -> bytes:
+        """Returns the equal chunk that another stream is sending, if `chunk` is large; or else `chunk`."""
+        if len(chunk) < _SHARED_BYTES:
+            return chunk
+        return next((stream.chunk for stream in self._streams if stream.chunk == chunk), chunk)
 
-        A chunk that several streams share counts once. Streams that send the same chunk as `newest` are spared, because
-        that chunk alone may exceed the limit.
-        """
-        while True:
-            waiting = [stream for stream in self._streams if stream.unsent]
-            if sum({id(stream.chunk): len(stream.chunk) for stream in waiting}.values()) <= MAX_BACKLOG_BYTES:
-                return
-            others = [stream for stream in waiting if stream.chunk is not newest.chunk]
-            if not others:
-                return
-            log.warning(self._messages.read_slowly)
-            self._disconnect(min(others, key=lambda stream: stream.chunk_since))
+    def _has_room(self) -> bool:
+        """Returns whether the partly sent chunks fit into `MAX_BACKLOG_BYTES`. A single chunk always fits."""
+        sizes = {id(stream.chunk): len(stream.chunk) for stream in self._streams if stream.unsent}
+        return len(sizes) <= 1 or sum(sizes.values()) <= MAX_BACKLOG_BYTES
+
+    def _make_room(self, now: float, full_since: float) -> None:
+        """Disconnects the slow clients that fill the backlog, oldest chunk first. With room, resumes all streams."""
+        is_overdue = now >= full_since + _MAX_FULL_SECONDS
+        for stream in sorted((each for each in self._streams if each.unsent), key=lambda each: each.chunk_since):
+            if is_overdue or now >= stream.last_progress + _STALL_SECONDS:
+                if self._has_room():
+                    break
+                if self._probe_stall(stream, now) or (is_overdue and stream.unsent):
+                    log.warning(self._messages.read_slowly)
+                    self._disconnect(stream)
+        if self._has_room():
+            self._full_since = None
+            self._serve_streams(now, collected=True)
 
     def _check_input(self, stream: Stream) -> None:
         """Handles a readable socket: drops the stream if the client has disconnected, or notes a pipelined request."""

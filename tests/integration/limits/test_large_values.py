@@ -1,13 +1,15 @@
 """Many clients write and read values of 8 MiB on three nodes, within the memory that the manual promises."""
 
 import itertools
+import json
 import random
 import socket
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from urllib.request import urlopen
 
 import pytest
 import requests
@@ -116,6 +118,31 @@ def test_clients_of_all_ports_then_a_bootstrap_and_a_copy_of_the_map(is_full_run
         assert nodes[2].get("k0", "k1", "k2") == before
         wait_until(have_equal_stores(nodes, KEYS), SECONDS)
         assert_peaks_within_promise(nodes, idle_bytes)
+
+
+def read_snapshot(node, prefix):
+    """Returns the length of each value that a watcher gets before `synced`, by key."""
+    lengths, url = {}, f"{node.url}/watch?values=1&prefix={prefix}"
+    with urlopen(url, timeout=SECONDS) as lines:
+        while (line := lines.readline()) != b"event: synced\n":
+            assert line, "the node has ended the stream"
+            if line.startswith(b'data: {"key"'):
+                data = json.loads(line.removeprefix(b"data: "))
+                lengths[data["key"]] = len(data["value"])
+    return lengths
+
+
+@pytest.mark.parametrize("watchers", [8, 32])
+def test_each_watcher_that_reads_gets_a_large_value_beside_stalled_ones(watchers):
+    with RunningNode(*FLAGS) as node, ExitStack() as stack, ThreadPoolExecutor(watchers) as pool:
+        idle_bytes = resident(node.process.pid)
+        assert node.put("config/a", b"x" * 8_000_000) == 201
+        for _ in range(8):
+            stalled = stack.enter_context(socket.create_connection(("127.0.0.1", node.client_port)))
+            stalled.sendall(b"GET /watch?values=1 HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        snapshots = [*pool.map(lambda _: read_snapshot(node, "config/"), range(watchers))]
+        assert (snapshots, "disconnected" in node.log) == ([{"config/a": 8_000_000}] * watchers, False)
+        assert_below((peak_memory(node.process.pid) - idle_bytes) / MIB - 8, 48, "MiB besides the entries")
 
 
 def test_replaced_values_do_not_pile_up_for_a_paused_peer():

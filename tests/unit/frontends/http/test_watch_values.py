@@ -185,11 +185,11 @@ def test_copy_loses_the_keys_that_a_stale_node_removes(api):
     assert sorted(reader.copy) == ["a2", "a3"]
 
 
-def test_large_value_ends_its_slice_and_other_streams_get_a_turn(api):
+def test_large_value_has_its_own_slice_and_other_streams_get_a_turn(api):
     for key in (b"a1", b"a2"):
         api.store.put(key, b"v" * 70_000)
     watcher = api.watch("/watch?values=1")
-    assert [watcher.next_chunk(5).count(b"event: put") for _ in range(5)] == [1, 0, 1, 0, 3]
+    assert [watcher.next_chunk(5).count(b"event: put") for _ in range(8)] == [0, 0, 1, 0, 0, 1, 0, 3]
     assert watcher.deadline == 5
 
 

@@ -1,6 +1,7 @@
 """Streamed responses: first one stream by itself, then a server over loopback."""
 
 import logging
+import socket
 import threading
 import time
 import tracemalloc
@@ -14,7 +15,7 @@ from gossip.net.http.streaming import MAX_BACKLOG_BYTES, Stream, Streamer
 from tests.support.fakes import receive_all
 from tests.support.nodes import wait_until
 from tests.unit.logged import logged
-from tests.unit.net.http.feeds import FakeFeed, receive_until, streaming
+from tests.unit.net.http.feeds import FakeFeed, StreamingServer, receive_until, streaming
 from tests.unit.net.http.serving import GET, HTTP_1_0_GET, LAST_GET, connect, counted, statuses
 
 HEAD = b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -188,40 +189,59 @@ def test_thread_that_died_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         wait_until(lambda: not made.streamer.alive)
 
 
-@pytest.mark.slow
-def test_slowest_client_is_disconnected_before_others_are_sent_more() -> None:
-    feeds = [FakeFeed(b"a") for _ in range(3)]
-    connections: list[int] = []
-    with streaming(*feeds) as made, ExitStack() as stack:
-        for client in [stack.enter_context(connect(made.server)) for _ in feeds]:
-            client.sendall(GET)
-            receive_until(client, b"1\r\na\r\n")
-        for number, feed in enumerate(feeds):
-            feed.on_next = lambda: connections.append(made.server.connections)
-            feed.chunks.append(bytes(MAX_BACKLOG_BYTES - number))
-        made.streamer.wake()
-        wait_until(lambda: len(connections) == 3)
-        assert connections == [3, 3, 2]
-        wait_until(lambda: made.server.connections == 1)
+LARGE = MAX_BACKLOG_BYTES // 2
+"""Two chunks of this many bytes fill the backlog, and no socket buffers one."""
+
+
+def large_feeds(*letters: bytes, size: int = LARGE) -> list[FakeFeed]:
+    return [FakeFeed(letter * size, ends=True) for letter in letters]
+
+
+def request(made: StreamingServer, stack: ExitStack) -> socket.socket:
+    """Returns a client whose stream has begun."""
+    client = stack.enter_context(connect(made.server))
+    client.sendall(LAST_GET)
+    assert client.recv(1)
+    return client
+
+
+def set_waits(monkeypatch: pytest.MonkeyPatch, stall: float = 3600, full: float = 3600) -> None:
+    monkeypatch.setattr("gossip.net.http.streaming._STALL_SECONDS", stall)
+    monkeypatch.setattr("gossip.net.http.streaming._MAX_FULL_SECONDS", full)
 
 
 @pytest.mark.slow
-def test_chunk_of_several_clients_counts_once_and_the_newest_is_spared(caplog: pytest.LogCaptureFixture) -> None:
-    old, shared = bytes(2**24), bytes(MAX_BACKLOG_BYTES + 1)
-    feeds = [FakeFeed(chunk) for chunk in (old, old, old, shared, shared)]
-    with streaming(*feeds) as made, ExitStack() as stack:
+def test_streams_wait_for_room_and_each_client_that_reads_gets_its_chunk(monkeypatch: pytest.MonkeyPatch) -> None:
+    set_waits(monkeypatch)
+    feeds = large_feeds(b"V", b"W", b"Y", b"Z", size=LARGE + 1)
+    with streaming(*feeds, timeout=3600) as made, ExitStack() as stack:
+        clients = [request(made, stack) for _ in feeds]
+        assert [len(feed.chunks) for feed in feeds] == [0, 0, 1, 1]
+        counts = [receive_all(client).count(letter) for client, letter in zip(clients, b"VWYZ", strict=True)]
+    assert counts == [LARGE + 1] * 4
 
-        def request(feed: FakeFeed) -> None:
-            stack.enter_context(connect(made.server)).sendall(GET)
-            wait_until(lambda: not feed.chunks)
 
-        for feed in feeds[:3]:
-            request(feed)
-        assert made.server.connections == 3
-        for feed in feeds[3:]:
-            request(feed)
-        wait_until(lambda: made.server.connections == 2)
-    assert caplog.messages.count("read slowly") == 3
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", ["stall", "full"])
+def test_oldest_client_that_doesnt_read_makes_room(
+    wait: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    set_waits(monkeypatch, **{wait: 0.05})
+    feeds = [*large_feeds(b"V", b"W", size=LARGE + 1), FakeFeed(b"small", ends=True)]
+    with streaming(*feeds, timeout=3600) as made, ExitStack() as stack:
+        oldest, newer, waiting = (request(made, stack) for _ in feeds)
+        assert b"small" in receive_all(waiting)
+        assert (receive_all(oldest).count(b"V") < LARGE, receive_all(newer).count(b"W")) == (True, LARGE + 1)
+    assert caplog.messages.count("read slowly") == 1
+
+
+@pytest.mark.slow
+def test_equal_chunks_count_once_and_one_chunk_may_exceed_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    set_waits(monkeypatch)
+    feeds = large_feeds(b"V", b"V", b"V", size=MAX_BACKLOG_BYTES + 1)
+    with streaming(*feeds, timeout=3600) as made, ExitStack() as stack:
+        clients = [request(made, stack) for _ in feeds]
+        assert [receive_all(client).count(b"V") for client in reversed(clients)] == [MAX_BACKLOG_BYTES + 1] * 3
 
 
 def test_chunk_is_not_copied_for_each_client() -> None:
