@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, override
 from gossip.frontends.http.formats.collections_json import shown_value
 from gossip.frontends.http.formats.conditions import matches_etag
 from gossip.frontends.http.formats.encoding import JSON, max_json_bytes
-from gossip.frontends.http.formats.url import parse_path_key
+from gossip.frontends.http.formats.url import parse_path_key, without_slash
 from gossip.frontends.http.formats.watch_filters import WatchFilter
 from gossip.frontends.http.keys import entries_with_prefix
 from gossip.frontends.http.services import ApiServices
@@ -101,6 +101,8 @@ def evaluate_flag(services: ApiServices, request: Request) -> Response:
         _check_context(request)
         if entry is None:
             details = f"there is no such flag; to add it, write the key {key.decode()[:100]!r}"
+            if not name:
+                details = f"the flag's name is empty; for all flags, {without_slash(FLAGS_PATH)}"
             return _json_response(404, {"key": name, "errorCode": "FLAG_NOT_FOUND", "errorDetails": details})
         if len(entry.value or b"") <= _SMALL_FLAG_BYTES:
             return _json_response(200, _evaluate(key, entry))

@@ -17,7 +17,7 @@ from gossip.frontends.http.formats.encoding import (
     value_response,
 )
 from gossip.frontends.http.formats.negotiation import asks_for_json, wants_json
-from gossip.frontends.http.formats.url import parse_path_key, parse_query
+from gossip.frontends.http.formats.url import parse_path_key, parse_query, without_slash
 from gossip.frontends.http.parameters import TTL
 from gossip.frontends.http.services import ApiServices
 from gossip.frontends.http.writes import ABSENT, Finish, Write, expiry_after, input_error, parse_attributes
@@ -261,7 +261,9 @@ def delete_value(services: ApiServices, request: Request) -> Response:
 
 
 def _path_key(request: Request) -> bytes:
-    return parse_path_key(request.head.path[len("/map/") :])
+    if not (text := request.head.path[len("/map/") :]):
+        raise HttpError(422, f"a key is empty; name it after /map/, or for k=<key>, {without_slash('/map')}")
+    return parse_path_key(text)
 
 
 def _write(

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from gossip.frontends.http.formats.conditions import blame_proxy, is_changed_by_proxy
+from gossip.frontends.http.formats.url import without_slash
 from gossip.frontends.http.parameters import Parameter
 from gossip.frontends.http.query_review import QueryReviewer, Review
 from gossip.net.http import reasons
@@ -96,12 +97,13 @@ class Router:
         """Returns the endpoint, or one that raises HttpError: 404 for unknown paths, 405 for other methods."""
         methods = self._find_methods(head.path)
         if methods is None:
-            port = self._port_of_path.get("/map/" if head.path.startswith(b"/map/") else head.path.decode("latin-1"))
-            message = f"this path is on the port for {port}" if port else self._not_found
-            return failing_endpoint(404, message, reasons.headers(reasons.UNKNOWN_PATH))
+            return failing_endpoint(404, self._explain_unknown(head.path), reasons.headers(reasons.UNKNOWN_PATH))
         if head.method not in methods:
-            allowed = ", ".join(sorted(methods))
-            return failing_endpoint(405, f"this path supports {allowed} only", (("Allow", allowed),))
+            allowed, bare = ", ".join(sorted(methods)), next(iter(methods.values())).route.path.rstrip("/")
+            message = f"this path supports {allowed} only"
+            if head.method in self._routes.get(bare.encode(), ()):
+                message += f"; for {head.method}, {without_slash(bare)}"
+            return failing_endpoint(405, message, (("Allow", allowed),))
         route, endpoint, reviewer = methods[head.method]
         if b"if-match" in head.headers and not route.has_etags:
             return failing_endpoint(412, _NO_ETAG)
@@ -114,6 +116,13 @@ class Router:
         if is_changed_by_proxy(head.headers.get(b"if-match", b"")):
             endpoint = endpoint.map_responses(blame_proxy)
         return endpoint
+
+    def _explain_unknown(self, path: bytes) -> str:
+        bare = path.removesuffix(b"/") if path.strip(b"/") else path
+        if bare in self._routes:
+            return f"no such path; {without_slash(bare.decode())}"
+        port = self._port_of_path.get("/map/" if path.startswith(b"/map/") else bare.decode("latin-1"))
+        return f"this path is on the port for {port}" if port else self._not_found
 
     def _reviewed(self, route: Route, endpoint: Endpoint, review: Review) -> Endpoint:
         """Returns an endpoint that passes on the corrected query, and names the ignored parameters."""

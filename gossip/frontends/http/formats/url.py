@@ -54,6 +54,11 @@ def key_error(error: InvalidKey) -> HttpError:
     return HttpError(422, KEY_PROBLEMS[error.problem])
 
 
+def without_slash(path: str) -> str:
+    """Returns the advice for a request that has put a slash after a route's `path`."""
+    return f"write {path} without the slash at its end"
+
+
 def all_values(query: bytes, name: str) -> tuple[str, ...]:
     """Returns the decoded values of all parameters in a query that are called `name`, in order."""
     parameters = (parameter.partition(b"=") for parameter in query.split(b"&"))
