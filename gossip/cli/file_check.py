@@ -11,7 +11,6 @@ from gossip.cli.seed_file import SeedSource, read_seed_file
 from gossip.cli.transfer import input_name, open_input, refuse_seed_options
 from gossip.config.settings import SettingError, Settings, load_settings
 from gossip.frontends.http.transfer import parse_records
-from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.http.response import HttpError
 from gossip.seeds.guard import explain_refusal_without_map
 from gossip.seeds.reader import seeded_store
@@ -49,7 +48,7 @@ def run_file_check(args: Namespace) -> int:
 
 def _check_export(batches: Iterable[Batch], store: Store) -> int:
     """Returns the number of records. Raises DamagedFile or HttpError."""
-    return sum(len(parse_records(store, lambda _: VOLATILE_LRU, lines, first)) for first, lines in batches)
+    return sum(len(parse_records(store, lines, first)) for first, lines in batches)
 
 
 def _check_seeds(source: SeedSource, settings: Settings, name: str, prefixes: Sequence[str]) -> int:

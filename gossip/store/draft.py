@@ -14,6 +14,7 @@ Invariants:
 """
 
 import random
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import cached_property
@@ -27,6 +28,7 @@ from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.retention.blind_deletes import Situation
+from gossip.store.retention.small_kinds import Unstored
 from gossip.store.store import Store
 
 _SHARD_BYTES = 19
@@ -107,6 +109,9 @@ class Draft:
         self._droppable_keys: set[bytes] = set()
         """The keys that the current command has passed to `write_droppable`."""
         self._command_has_read = False
+        self._command_may_use_reserve = False
+        self.unstored_kinds: Unstored = Counter()
+        """The values that the commands have marked as kept."""
         self._read_keys = 0
         """Number of keys that were read from the store after the snapshot."""
         self.command_has_written = False
@@ -302,7 +307,7 @@ class Draft:
         """
         self._seed, self._rng, self.command_work = seed, None, 0
         self._before, self.other_keys, self.only_deleted_keys, self.command_has_written = {}, [], {}, False
-        self._droppable_keys, self._command_has_read = set(), False
+        self._droppable_keys, self._command_has_read, self._command_may_use_reserve = set(), False, False
         self._earlier_absent_deletes = len(self._absent_deletes)
 
     @property
@@ -310,6 +315,10 @@ class Draft:
         """The source of the current command's random choices."""
         self._rng = self._rng or random.Random(self._seed)
         return self._rng
+
+    def open_reserve(self) -> None:
+        """Lets the current command's values of any kind use the reserve (`gossip.store.retention.small_kinds`)."""
+        self._command_may_use_reserve = True
 
     def add_work(self, work: Work) -> None:
         """Notes work that the current command is about to do on the draft's values."""
@@ -374,6 +383,18 @@ class Draft:
             for key in self._droppable_keys:
                 self._drop(key)
             self._check_capacity()
+        if not self._command_may_use_reserve:
+            self._check_reserve()
+
+    def _check_reserve(self) -> None:
+        small_kinds, counters = self._store.small_kinds, self._store.counters
+        if small_kinds.may_reach_reserve(self._max_new_bytes, self._max_new_entries):
+            changed = {key: self._keys[key] for key, before in self._before.items() if self._keys[key] is not before}
+            items = {key: state.item for key, state in changed.items() if state.item}
+            for key, state in changed.items():
+                if state.entry and not state.had_value:  # a new counter
+                    items[counters.own_shard_key(key)] = state.entry.value, state.entry.attributes
+            small_kinds.check_reserve(items)
 
     def _check_capacity(self) -> None:
         try:

@@ -11,6 +11,17 @@ class StoreFull(WriteRefused):
     """The write would exceed the store's byte or entry limit, even after evicting all cache entries."""
 
 
+class KindTooLarge(StoreFull):
+    """A value that can't be evicted was refused, because its kind must leave the rest of the map to smaller kinds."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__(
+            "the rest of the map is reserved for other keys, because values like this one can't be evicted and fill "
+            "most of it; write them with a TTL through the Redis port, delete some, or raise MAX_STORE_BYTES"
+        )
+        self.key = key
+
+
 class StoreDraining(WriteRefused):
     """The node is shutting down, and accepts no more writes from clients."""
 

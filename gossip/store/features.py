@@ -45,6 +45,7 @@ from gossip.store.retention.capacity import grows_only_by_escapes
 from gossip.store.retention.census import CacheCensus
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.retention.expiry import Expiry
+from gossip.store.retention.kinds import Kinds
 from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.restart_guard import RestartGuard
 from gossip.store.table import LOCK_BATCH_SIZE, Table
@@ -68,6 +69,7 @@ class FeatureHooks(Hooks):
         expiry: Expiry,
         lru: LruIndex,
         census: CacheCensus | None,
+        kinds: Kinds | None,
         evictor: LruEvictor,
         listing: KeyListing,
         flags: FlagIndex,
@@ -77,7 +79,7 @@ class FeatureHooks(Hooks):
         clock_repair: ClockRepair,
         blind_deletes: BlindDeletes,
     ) -> None:
-        """`census` is None if the store has no cache prefixes."""
+        """`census` is None if the store has no cache prefixes, and `kinds` if its settings ignore kinds."""
         self._table = table
         self._counters = counters
         self._counter_keys = counters.shards.counter_keys
@@ -85,6 +87,7 @@ class FeatureHooks(Hooks):
         self._tombstones = expiry.tombstones
         self._lru = lru
         self._census = census
+        self._kinds = kinds
         self._evictor = evictor
         self._listing = listing
         self._flags = flags
@@ -114,10 +117,14 @@ class FeatureHooks(Hooks):
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         # The attributes are decoded once for all features, because each write runs this at each node.
         old_expiry = old_use = new_expiry = new_use = 0
-        if old and old.attributes and old.value is not None:
+        if old and old.value is not None:
             old_expiry, old_use = expiry_and_last_use(old)
-        if new and new.attributes and new.value is not None:
+            if self._kinds:
+                self._kinds.count(key, old, old_expiry, old_use, -1)
+        if new and new.value is not None:
             new_expiry, new_use = expiry_and_last_use(new)
+            if self._kinds:
+                self._kinds.count(key, new, new_expiry, new_use, 1)
 
         if (old and old.value is None) or (new and new.value is None):
             self._tombstones.on_change(key, old, new)

@@ -14,6 +14,7 @@ Invariants:
 
 import io
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -32,7 +33,8 @@ from gossip.input.validation import to_key
 from gossip.keyspace.attributes import Item, make_attributes
 from gossip.keyspace.effect import ATOMIC, READ, READ_WRITE
 from gossip.keyspace.keyspace import Keyspace
-from gossip.keyspace.policy import VOLATILE_LRU, PolicyOf
+from gossip.keyspace.marking import Marker
+from gossip.keyspace.policy import VOLATILE_LRU
 from gossip.net.blocking import about_to_block
 from gossip.net.http import reasons
 from gossip.net.http.request import BodyLimit, Request
@@ -145,7 +147,7 @@ def _start_import(
     services: ApiServices, request: Request, write: Write, first_line: int, skips_existing: bool
 ) -> Finish:
     with parse_lock_for(request.body):
-        records = parse_records(services.store, write.replica.policy_of, request.body, first_line)
+        records = parse_records(services.store, request.body, first_line)
     now = write.replica.now()
     live = [record for record in records if not 0 < record.item.expires_at <= now]
     expired = len(records) - len(live)
@@ -180,7 +182,7 @@ def _import_unwritten(write: Write, live: Sequence[_Record], expired: int) -> Fi
 
 
 def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:
-    keyspace.put_all({record.key: record.item for record in records})
+    keyspace.restore_all({record.key: record.item for record in records})
     # A counter is imported as an ordinary number, to which all nodes can add, and which is smaller than a PN-counter.
     # Only a negative total becomes a PN-counter, because memcached's `incr` refuses other negative numbers.
     for record in records:
@@ -189,25 +191,25 @@ def _store_records(keyspace: Keyspace, records: Sequence[_Record]) -> None:
                 keyspace.add(record.key, 0)
 
 
-def parse_records(store: Store, policy_of: PolicyOf, body: bytes, first_line: int) -> list[_Record]:
+def parse_records(store: Store, body: bytes, first_line: int) -> list[_Record]:
     """Parses the JSON lines of an import, one per key, and skips blank lines.
 
     Raises HttpError with the number of the wrong line, counting the body's first line as `first_line`.
     """
     if body.count(b"\n", 0, -1) >= MAX_ITEMS:
         raise HttpError(413, f"send up to {MAX_ITEMS} lines in one request")
-    records = []
+    records, marker = [], Marker(store, unstored=Counter())
     for number, line in enumerate(io.BytesIO(body), first_line):
         try:
             if not line.isspace():
-                records.append(_parse_record(store, policy_of, line))
+                records.append(_parse_record(store, marker, line))
         except HttpError as error:
             headers = reasons.headers(reasons.INVALID_LINE)
             raise HttpError(error.response.status, f"line {number}: {error}", headers) from None
     return records
 
 
-def _parse_record(store: Store, policy_of: PolicyOf, line: bytes) -> _Record:
+def _parse_record(store: Store, marker: Marker, line: bytes) -> _Record:
     try:
         check_structure(line, max_items=1)
         content = parse_json(line)
@@ -235,7 +237,7 @@ def _parse_record(store: Store, policy_of: PolicyOf, line: bytes) -> _Record:
         lease_flags=fields.get("leaseFlags", 0),
     )
     entry = Entry(stamp=0, origin=0, value=item.value, attributes=attributes)
-    value_type, attributes = entry.value_type, policy_of(key).applied_to(entry)
+    value_type, attributes = entry.value_type, marker.for_copy(key, entry)
     if not value_type.is_intact(item.value):
         raise HttpError(422, f"this {value_type.noun} is damaged; remove the line, or export again")
     return _Record(key, Item(item.value, attributes), is_counter=fields.get("counter", False))

@@ -33,6 +33,7 @@ from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
     IsCounter,
+    KindTooLarge,
     NotAnInteger,
     OutOfRange,
     StoreDraining,
@@ -86,6 +87,7 @@ def _always(status: int, text: str = "") -> Callable[[Store, WriteRefused], Http
 
 REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
     StoreFull: _full,
+    KindTooLarge: _always(507),
     StoreDraining: _always(503, "this node is stopping and accepts no more writes; try again at another node"),
     NotBootstrapped: _always(503),
     AtomicFailed: _always(503),

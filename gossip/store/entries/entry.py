@@ -201,7 +201,7 @@ def last_use(entry: Entry) -> UnixMicros:
 def expiry_and_last_use(entry: Entry) -> tuple[UnixMicros, UnixMicros]:
     """Returns the results of `effective_expiry` and `last_use`, and is faster for a newly written cache entry."""
     stamp, _, _, attributes = entry
-    if not attributes:
+    if not attributes or attributes == PERSISTENT:
         return 0, 0
     expiry = new_cache_entry_expiry(attributes)
     if expiry and expiry - stamp <= _MAX_TTL_MICROS:

@@ -1,7 +1,8 @@
 """The rule for when eviction *spares* the sessions, and takes only other cache entries.
 
-Sessions are spared while they take less than their *allowance*: half of the map, or less if unevictable values leave
-too little room. Beyond it, all cache entries are evicted in LRU order, so the oldest sessions make room for new ones.
+Sessions are spared while they take less than their *allowance*: half of the map, or less if fixed values (`kinds.py`)
+leave too little room. Beyond it, all cache entries are evicted in LRU order, so the oldest sessions make room for new
+ones.
 
 A spared session is an ordinary cache entry. So sparing changes no reply to a write, and nothing about a flush.
 """
@@ -13,12 +14,13 @@ from gossip.store.retention.lru_index import LruIndex
 MAX_SESSION_SHARE = 1 / 2
 
 MIN_OTHER_SHARE = 1 / 10
-"""The fraction of the map that the other cache entries keep. With less, new locks would be evicted at once."""
+"""The fraction of the map that kept values and the other cache entries have, unless that leaves the sessions less."""
 
 
-def session_allowance(unevictable_fill: float) -> float:
-    """Returns the fraction of the map up to which sessions are spared, beside this fraction of unevictable values."""
-    return max(0.0, min(MAX_SESSION_SHARE, 1 - MIN_OTHER_SHARE - unevictable_fill))
+def session_allowance(fixed_fill: float) -> float:
+    """Returns the fraction of the map up to which sessions are spared, beside this fraction of fixed values."""
+    left = max(0.0, 1 - fixed_fill)
+    return min(MAX_SESSION_SHARE, max(left - MIN_OTHER_SHARE, left / 2))
 
 
 def spares_sessions(eviction_policy: str, has_cache_prefixes: bool) -> bool:
@@ -40,7 +42,7 @@ class SessionSparing:
         """The fraction of the map up to which sessions are spared now; 0 if they are not spared at all."""
         if not self._is_enabled:
             return 0.0
-        return session_allowance(self._capacity.unevictable_fill())
+        return session_allowance(self._capacity.fixed_fill())
 
     @property
     def is_active(self) -> bool:
@@ -65,7 +67,7 @@ class SessionSparing:
             return ""
         if self.allowance < MAX_SESSION_SHARE:
             return (
-                f"values that can't be evicted take {self._capacity.unevictable_fill():.0%} of the map, and leave "
+                f"values that can't be evicted take {self._capacity.fixed_fill():.0%} of the map, and leave "
                 "sessions too little room: raise MAX_STORE_BYTES on all nodes, delete such keys, or give them TTLs"
             )
         return (

@@ -106,7 +106,7 @@ def _write_copy(database: Database, source: bytes, entry: Entry, destination: by
     """
     keyspace, key = database.keyspace, database.key(destination)
     attributes = attributes_like(entry, entry.expires_at, flushable=keyspace.is_flushable(database.key(source)))
-    keyspace.put(key, entry.value or b"", keyspace.policy_of(key).applied_to(entry._replace(attributes=attributes)))
+    keyspace.put(key, entry.value or b"", keyspace.marker.for_copy(key, entry._replace(attributes=attributes)))
 
 
 # Listing

@@ -20,6 +20,7 @@ from gossip.store.entries.value_types import ANY_COLLECTION
 from gossip.store.errors import (
     ConditionFailed,
     IsCounter,
+    KindTooLarge,
     NotAnInteger,
     OutOfRange,
     StoreDraining,
@@ -114,6 +115,7 @@ _DAMAGED = f"WRONGTYPE the key holds a damaged {ANY_COLLECTION}; delete it"
 REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     CommandError: detached,
     StoreFull: lambda _: CommandError(_FULL, 507, is_reported=True),
+    KindTooLarge: lambda error: CommandError(f"OOM {error}", 507, is_reported=True),
     StoreDraining: lambda _: CommandError("LOADING this node is stopping; try again at another one", 503),
     NotBootstrapped: lambda error: CommandError(f"LOADING {error}", 503),
     # No failed atomic command gets the code ERR, which phpredis would turn into `false`. Some clients resend a command

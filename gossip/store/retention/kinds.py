@@ -1,0 +1,126 @@
+"""Measures how much of the map each *kind* of value takes. `small_kinds.py` has the rule that follows from it.
+
+A value is in one of three groups:
+
+- a *cache entry*, which a full map may evict
+- a *kept* value: a Redis client's value with a TTL that is no cache entry, because its kind was small
+- a *fixed* value, which is never evicted: an HTTP client's, or one without a TTL
+
+A value has two kinds. Its *broad kind* is all values with a similar TTL and size. Its *narrow kind* is those among them
+whose keys begin with the same word. Fixed values have kinds of their own.
+
+Invariants:
+
+- Sampled: counting each change would cost a write a tenth of its CPU. So a value is counted with a probability that
+  grows with its size, and stands for the values that are not. A kind of 1 % of the map is then off by about a twelfth.
+- Symmetric: an entry's kinds and weight follow from its key and from the entry alone, so its removal undoes its count.
+- Bounded: a full map has about `SAMPLES` counted values, and only their kinds take memory.
+"""
+
+import re
+from zlib import crc32
+
+from gossip.clock import UnixMicros
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.attributes import is_persistent
+from gossip.store.entries.entry import INTERNAL, Entry
+from gossip.store.entries.revisions import may_be_anchor
+from gossip.store.table import Table
+
+LARGE_SHARE = 1 / 8
+"""The fraction of the map from which a kind is *large*."""
+
+SAMPLES = 16_384
+"""A value of at least this fraction of the map is always counted."""
+
+COUNTER_TTL = -1
+"""Stands for the TTL of a counter that began without one. Its entries have no timestamp from which to measure it."""
+
+_TTL_UNIT_MICROS = 910_000
+"""TTLs are similar between two powers of two of this unit. No round TTL, such as 60 s, lies near such a boundary."""
+_TINY_BYTES, _MEDIUM_BYTES = 128, 16 * 1024
+"""Sizes are similar up to the first length, as locks and counters are, up to the second, and beyond it."""
+_WORDS = 1024
+"""Number of narrow kinds in a broad kind. Words share them by a checksum."""
+
+_first_word = re.compile(
+    rb"(?:db[0-9]+:)?[^A-Za-z]{0,8}(?<![0-9])(?![A-Fa-f]{8})[A-Za-z]{2,20}(?![A-Za-z0-9])",
+).match
+"""Matches a key's database and first word, as in `db1:page` or Django's `:1:views`; nothing if it begins with an ID."""
+
+type Kind = int
+"""Identifies a broad or a narrow kind. The kinds of fixed values are negative."""
+
+
+def broad_kind(length: int, ttl_micros: int, is_fixed: bool = False) -> Kind:
+    """Returns the broad kind of a value of `length` bytes. `ttl_micros` is 0 without a TTL, or `COUNTER_TTL`."""
+    ttl_class = 2 + (ttl_micros // _TTL_UNIT_MICROS).bit_length() if ttl_micros > 0 else -ttl_micros
+    kind = (3 * ttl_class + 1 + (length > _TINY_BYTES) + (length > _MEDIUM_BYTES)) * 2 * _WORDS
+    return -kind if is_fixed else kind
+
+
+def narrow_kind(key: bytes, broad: Kind) -> Kind:
+    """Returns the narrow kind of a client's key within a broad kind."""
+    word = _first_word(key)
+    return broad + 1 + (crc32(word[0]) % _WORDS if word else _WORDS)
+
+
+def ttl_of(key: bytes, entry: Entry, expiry: UnixMicros) -> int:
+    """Returns the `ttl_micros` of a stored value with this expiry."""
+    if not expiry:
+        return 0
+    return COUNTER_TTL if key[0] == INTERNAL or may_be_anchor(entry) else max(1, expiry - entry.stamp)
+
+
+class Kinds:
+    """The sizes of the kinds in a store. Changes need the store's lock, but reads don't.
+
+    A size is in bytes. A tiny value counts as its share of the limit on entries, if that is more.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self.large_bytes = LARGE_SHARE * table.max_bytes
+        self.min_value_bytes = table.max_bytes // table.max_entries
+        self._sample_bytes = max(1, table.max_bytes // SAMPLES)
+        self.sizes: dict[Kind, int] = {}
+        """The estimated size of each broad and narrow kind."""
+        self.kept_sizes: dict[Kind, int] = {}
+        """The estimated size of the kept values of each narrow kind."""
+        self.small_fixed_bytes = 0
+        """The estimated size of the fixed values whose narrow kind is not large."""
+        self.kept_bytes = self.kept_entries = 0
+        """The exact bytes and number of the entries of kept values."""
+
+    def count(self, key: bytes, entry: Entry, expiry: UnixMicros, used: UnixMicros, sign: int) -> None:
+        """Adds a stored value with this expiry and last use to its kinds, or with the `sign` -1 removes it."""
+        length = len(entry.value or b"")
+        size = len(key) + length + len(entry.attributes)
+        is_kept = not used and expiry and is_persistent(entry.attributes)
+        if is_kept:
+            self.kept_bytes += sign * size
+            self.kept_entries += sign
+        if size < self.min_value_bytes:
+            size = self.min_value_bytes
+        if crc32(key) % self._sample_bytes >= size or not (name := client_key(key)):
+            return
+        weight, is_fixed = sign * max(size, self._sample_bytes), not (used or is_kept)
+        broad = broad_kind(length, ttl_of(key, entry, expiry), is_fixed)
+        narrow = narrow_kind(name, broad)
+        _add(self.sizes, broad, weight)
+        total = _add(self.sizes, narrow, weight)
+        if is_kept:
+            _add(self.kept_sizes, narrow, weight)
+        elif is_fixed:
+            self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)
+
+    def _if_small(self, size: int) -> int:
+        return size if size <= self.large_bytes else 0
+
+
+def _add(sizes: dict[Kind, int], kind: Kind, size: int) -> int:
+    """Adds to the size of a kind, and returns the sum. An empty kind takes no memory."""
+    if total := sizes.get(kind, 0) + size:
+        sizes[kind] = total
+    else:
+        del sizes[kind]
+    return total

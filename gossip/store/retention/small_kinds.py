@@ -1,0 +1,182 @@
+"""The rule that in a full map, the large kinds of value (`kinds.py`) give way, and the small kinds stay.
+
+It needs no names of keys, and has three parts:
+
+1. A Redis client's value with a TTL is *kept* if one of its kinds is small when it is written. Kept values share the
+   *pool*, a part of the room that the cache would otherwise have.
+2. Each kind begins small, so a cache's first values are kept, too. When their kind has *outgrown* them, they become
+   cache entries (`gossip.keyspace.conversion`).
+3. A fixed value of a large kind is refused if it would take the sessions' room, or the *reserve* that the other kinds
+   need to grow.
+
+A kind may take no more of the pool or of the reserve than it leaves free, like a port of a switch with a shared buffer
+(Choudhury and Hahne, dynamic thresholds). So greedy kinds never use them up. A cache whose keys have countless first
+words is countless narrow kinds, so a narrow kind alone earns only a part of the pool or of the reserve.
+
+Invariants:
+
+- The writer decides: whether a value is kept is part of its entry. So nodes need not agree on the sizes of kinds, and
+  nodes of 0.16 don't evict a kept value either.
+- Kept stays kept: a write or a renewal leaves a kept value kept, unless it grows beyond the pool.
+- Sessions keep their room: a key that is named like a session is spared (`sparing.py`) instead of kept, and the pool
+  lies outside the sessions' room.
+- No lock: the sizes are estimates anyway, and other nodes write meanwhile.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.attributes import expiry_of, flags_of, is_kept
+from gossip.store.entries.entry import Entry
+from gossip.store.errors import KindTooLarge
+from gossip.store.keys.sessions import is_session_key
+from gossip.store.retention.capacity import Capacity, Writes
+from gossip.store.retention.kinds import Kind, Kinds, broad_kind, narrow_kind, ttl_of
+from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.sparing import session_allowance
+from gossip.store.table import Table
+
+MAX_POOL_SHARE = 3 / 8
+"""The largest fraction of the map that kept values take."""
+
+POOL_PART_OF_CACHE = 3 / 4
+"""The fraction of the cache's room that kept values may take."""
+
+NARROW_PART_OF_POOL, NARROW_PART_OF_RESERVE = 2 / 3, 1 / 2
+"""The fractions of the pool and of the reserve that a value may use if only its narrow kind is small."""
+
+MAX_RESERVE_SHARE = 1 / 8
+
+type Unstored = Counter[Kind]
+"""The bytes that a script or an import has decided to keep but not stored yet: by kind, and in all under `_ALL`."""
+_ALL: Kind = 0
+
+
+def pool_share(fixed_share: float, has_sessions: bool) -> float:
+    """Returns the fraction of the map that kept values may take, beside this fraction of fixed values."""
+    session_share = session_allowance(fixed_share) if has_sessions else 0
+    return min(MAX_POOL_SHARE, POOL_PART_OF_CACHE * (1 - fixed_share - session_share))
+
+
+def reserve_share(other_share: float) -> float:
+    """Returns the fraction of the map that large fixed kinds leave free, if the other values take `other_share`.
+
+    It rises steeply, because the first twenty sessions promise hundreds more.
+    """
+    return min(MAX_RESERVE_SHARE, math.sqrt(other_share))
+
+
+class SmallKinds:
+    """Applies the rule to one store."""
+
+    def __init__(self, table: Table, kinds: Kinds, lru: LruIndex, capacity: Capacity, is_enabled: bool) -> None:
+        """`is_enabled` comes from `spares_sessions`: with any other settings, the user has chosen what to evict."""
+        self._table = table
+        self._kinds = kinds
+        self._lru = lru
+        self._capacity = capacity
+        self.is_enabled = is_enabled
+
+    # Keeping
+
+    def keeps(self, key: bytes, length: int, ttl_micros: int, unstored: Unstored | None = None) -> bool:
+        """Returns whether to keep a Redis client's new value of `length` bytes. If so, adds it to `unstored`."""
+        kinds = self._kinds
+        size, broad = max(len(key) + length, kinds.min_value_bytes), broad_kind(length, ttl_micros)
+        narrow = narrow_kind(key, broad)
+        broad_size, narrow_size = kinds.sizes.get(broad, 0) + size, kinds.sizes.get(narrow, 0) + size
+        old = self._table.find(key) if kinds.kept_entries else None
+        kept_value = old.value if old and is_kept(old.attributes) else None
+        if (narrow_size > kinds.large_bytes and kept_value is None) or is_session_key(key):
+            return False
+        max_bytes, capacity = self._table.max_bytes, self._capacity
+        pool = max_bytes * pool_share(capacity.fixed_fill(), has_sessions=self._lru.sessions.count > 0)
+        free = pool - max_bytes * capacity.kept_fill()
+        if unstored:
+            broad_size, narrow_size = broad_size + unstored[broad], narrow_size + unstored[narrow]
+            free -= unstored[_ALL]
+        if kept_value is not None:
+            size = length - len(kept_value)
+            keeps = size <= max(0.0, free)
+        else:
+            narrow_free = free - (1 - NARROW_PART_OF_POOL) * pool
+            keeps = broad_size <= min(kinds.large_bytes, free) or narrow_size <= min(kinds.large_bytes, narrow_free)
+        if keeps and unstored is not None:
+            unstored.update({broad: size, narrow: size, _ALL: size})
+        return keeps
+
+    @property
+    def has_outgrown_values(self) -> bool:
+        """Whether `is_outgrown` holds for some values."""
+        return any(map(self._has_outgrown_its_kept_values, [*self._kinds.kept_sizes]))
+
+    def is_outgrown(self, key: bytes, entry: Entry) -> bool:
+        """Returns whether a key's stored entry is a kept value that should become a cache entry."""
+        if not is_kept(entry.attributes):
+            return False
+        broad = broad_kind(len(entry.value or b""), ttl_of(key, entry, entry.expires_at))
+        return self._has_outgrown_its_kept_values(narrow_kind(key, broad))
+
+    def _has_outgrown_its_kept_values(self, narrow: Kind) -> bool:
+        # Sessions that have only just become a large kind stay kept. And a large kind gains no kept values, so this
+        # happens only once.
+        kinds = self._kinds
+        return kinds.sizes.get(narrow, 0) > max(kinds.large_bytes, 2 * kinds.kept_sizes.get(narrow, 0))
+
+    # The reserve
+
+    @property
+    def reserve(self) -> float:
+        """The fraction of the map that large fixed kinds leave free now; 0 under other settings."""
+        if not self.is_enabled:
+            return 0.0
+        lru, capacity = self._lru, self._capacity
+        others = capacity.share_of(lru.sessions) + capacity.share_of(lru.others) + capacity.kept_fill()
+        return reserve_share(others + self._kinds.small_fixed_bytes / self._table.max_bytes)
+
+    @property
+    def unclaimed(self) -> float:
+        """The fraction of the map that holds neither unevictable values, nor sessions within their room."""
+        capacity = self._capacity
+        sessions = min(capacity.share_of(self._lru.sessions), session_allowance(capacity.fixed_fill()))
+        return 1 - capacity.unevictable_fill() - sessions
+
+    def may_reach_reserve(self, new_bytes: int, new_entries: int) -> bool:
+        """Returns False if the store may grow by this much, whatever the kinds. It is quicker than `check_reserve`."""
+        return self.is_enabled and not self._table.fits(new_bytes, new_entries, 1 - MAX_RESERVE_SHARE)
+
+    def check_reserve(self, items: Writes) -> None:
+        """Raises KindTooLarge if one of these writes enlarges a fixed value whose kinds must leave the reserve."""
+        if self.is_enabled:
+            self._check_growth(
+                (key, len(value), expiry_of(attributes), self._capacity.growth(key, value, attributes))
+                for key, (value, attributes) in items.items()
+                if value is not None and flags_of(attributes) is None and not is_kept(attributes)
+            )
+
+    def check_reserve_for_sizes(self, sizes: Mapping[bytes, int]) -> None:
+        """Raises KindTooLarge unless each key may get a value of this many bytes without a TTL."""
+        if self.is_enabled:
+            self._check_growth((key, size, 0, len(key) + size) for key, size in sizes.items())
+
+    def _check_growth(self, writes: Iterable[tuple[bytes, int, int, int]]) -> None:
+        """`writes` has the key, length, expiry and growth of each fixed value."""
+        kinds, max_bytes, now = self._kinds, self._table.max_bytes, self._table.clock.wall()
+        growth: Unstored = Counter()
+        written: dict[tuple[Kind, Kind], bytes] = {}
+        for key, length, expiry, added in writes:
+            if added > 0 and (name := client_key(key)):
+                broad = broad_kind(length, expiry and max(1, expiry - now), is_fixed=True)
+                narrow, size = narrow_kind(name, broad), max(added, kinds.min_value_bytes)
+                growth.update({broad: size, narrow: size, _ALL: size})
+                written[broad, narrow] = name
+        if not written or not (reserve := max_bytes * self.reserve):
+            return
+        free = max_bytes * self.unclaimed - growth[_ALL]
+        narrow_free = free - (1 - NARROW_PART_OF_RESERVE) * reserve
+        for (broad, narrow), key in written.items():
+            broad_size, narrow_size = (kinds.sizes.get(kind, 0) + growth[kind] for kind in (broad, narrow))
+            if not (free >= reserve or broad_size <= free or narrow_size <= narrow_free):
+                raise KindTooLarge(key)
