@@ -7,7 +7,7 @@ Under the default policy, a value with a TTL is evictable unless its kind is sma
 from gossip.clock import UnixMicros
 from gossip.keyspace.attributes import Attributes
 from gossip.keyspace.policy import PROTECTED, VOLATILE_LRU, policy_by_key
-from gossip.store.entries.attributes import flags_of, is_kept
+from gossip.store.entries.attributes import decode_setex, encode_setex, flags_of, is_kept
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING, ValueType
 from gossip.store.entries.writers import lacks_mark_of_writer, must_be_from_memcached
@@ -29,8 +29,12 @@ class Marker:
 
     def for_value(self, key: bytes, value: bytes, expires_at: UnixMicros, value_type: ValueType = STRING) -> Attributes:
         """Returns the attributes of a new value, which never expires if `expires_at` is 0."""
-        is_small = expires_at and self._keeps(key, value, max(1, expires_at - self._now()))
-        return (PROTECTED if is_small else self.policy_of(key)).make_attributes(expires_at, value_type)
+        if not (expires_at and self._small_kinds):
+            return self.policy_of(key).make_attributes(expires_at, value_type)
+        as_kept = self._small_kinds.keeps(key, len(value), expires_at - self._now(), self._unstored)
+        if value_type is STRING:  # fast path
+            return encode_setex(expires_at, as_kept)
+        return (PROTECTED if as_kept else VOLATILE_LRU).make_attributes(expires_at, value_type)
 
     def for_expiry(self, key: bytes, expires_at: UnixMicros, entry: Entry) -> Attributes:
         """Returns an entry's attributes with another expiry; 0 removes the TTL.
@@ -38,21 +42,24 @@ class Marker:
         Only a value that gains a TTL is judged by its kind. Any other stays as it is, so that a renewal is one.
         """
         attributes = self.policy_of(key).with_expiry(entry, expires_at)
-        if entry.expires_at or entry.is_evictable or flags_of(attributes) is None:
+        if not self._small_kinds or entry.expires_at or entry.is_evictable or flags_of(attributes) is None:
             return attributes
-        ttl_micros = COUNTER_TTL if key in self._counter_keys else max(1, expires_at - entry.stamp)
-        if self._keeps(key, entry.value or b"", ttl_micros):
+        ttl_micros = COUNTER_TTL if key in self._counter_keys else expires_at - entry.stamp
+        if self._small_kinds.keeps(key, len(entry.value or b""), ttl_micros, self._unstored):
             return PROTECTED.make_attributes(expires_at, entry.value_type)
         return attributes
+
+    def stays_as_it_is(self, key: bytes, stored: Entry) -> bool:
+        """Returns True if a new TTL for this stored entry, which has a TTL, changes none of its other attributes."""
+        expiry, as_kept = decode_setex(stored.attributes)
+        policy = self.policy_of(key)
+        return expiry > 0 and (not policy.evicts_all if as_kept else policy is not PROTECTED)
 
     def for_copy(self, key: bytes, entry: Entry) -> Attributes:
         """Returns the attributes for a value of any client that is copied or imported to this key."""
         if self._small_kinds and entry.expires_at and _may_be_from_redis(entry):
             return self.for_value(key, entry.value or b"", entry.expires_at, entry.value_type)
         return self.policy_of(key).applied_to(entry)
-
-    def _keeps(self, key: bytes, value: bytes, ttl_micros: int) -> bool:
-        return self._small_kinds is not None and self._small_kinds.keeps(key, len(value), ttl_micros, self._unstored)
 
 
 def as_cache_entry(kept: Entry) -> Attributes:

@@ -44,6 +44,9 @@ class CommandRunner:
         if effect is OVERWRITE and command.value_index:
             effect = executor.effect_of_overwrite(database.key(args[0]), args[command.value_index])
         executor.await_access(effect)  # the estimate may read the keys
+        expiry = command.new_expiry and command.new_expiry(database, args)
+        if expiry and command.renewal_reply and executor.renew(database.key(args[0]), expiry):
+            return command.renewal_reply
         work = command.argument_work(args)
         if command.value_work:
             value_work = command.work_on_values(database, args, work)
@@ -61,7 +64,6 @@ class CommandRunner:
             assert command.run
             return command.run(database, *args)
         keys = database.keys(names)
-        expiry = command.new_expiry and command.new_expiry(database, args)
         traits = Traits(new_expiries=dict.fromkeys(keys, expiry)) if expiry else PLAIN
         return executor.run(partial(self._call_on, command, args), keys, effect, is_slow, traits)
 

@@ -20,13 +20,13 @@ from gossip.clock import MICROS, UnixMicros
 from gossip.store.entries.attributes import (
     PERSISTENT,
     content_type_of,
+    decode_setex,
     expiry_of,
     flags_of,
     is_flushable,
     is_http_cache_entry,
     last_use_of,
     lease_flags_of,
-    new_cache_entry_expiry,
     revision_of,
     version_mask_and_lease_flags,
 )
@@ -199,13 +199,13 @@ def last_use(entry: Entry) -> UnixMicros:
 
 
 def expiry_and_last_use(entry: Entry) -> tuple[UnixMicros, UnixMicros]:
-    """Returns the results of `effective_expiry` and `last_use`, and is faster for a newly written cache entry."""
+    """Returns the results of `effective_expiry` and `last_use`, and is faster for what SETEX writes."""
     stamp, _, _, attributes = entry
     if not attributes or attributes == PERSISTENT:
         return 0, 0
-    expiry = new_cache_entry_expiry(attributes)
+    expiry, is_kept = decode_setex(attributes)
     if expiry and expiry - stamp <= _MAX_TTL_MICROS:
-        return expiry, stamp
+        return expiry, 0 if is_kept else stamp
     return effective_expiry(entry), last_use(entry)
 
 

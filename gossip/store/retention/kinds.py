@@ -12,9 +12,9 @@ whose keys begin with the same word. Fixed values have kinds of their own.
 Invariants:
 
 - Sampled: counting each change would cost a write a tenth of its CPU. So a value is counted with a probability that
-  grows with its size, and stands for the values that are not. A kind of 1 % of the map is then off by about a twelfth.
+  grows with its size, and stands for the values that are not. A kind of 10 % of the map is then off by about 0.5 %.
 - Symmetric: an entry's kinds and weight follow from its key and from the entry alone, so its removal undoes its count.
-- Bounded: a full map has about `SAMPLES` counted values, and only their kinds take memory.
+- Bounded: a full map has at most about `SAMPLES_WITHOUT_TTL` counted values, and only their kinds take memory.
 """
 
 import re
@@ -22,7 +22,7 @@ from zlib import crc32
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.attributes import is_persistent
+from gossip.store.entries.attributes import is_kept
 from gossip.store.entries.entry import INTERNAL, Entry
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.table import Table
@@ -30,10 +30,11 @@ from gossip.store.table import Table
 LARGE_SHARE = 1 / 8
 """The fraction of the map from which a kind is *large*."""
 
-SAMPLES = 16_384
-"""A value of at least this fraction of the map is always counted."""
+SAMPLES, SAMPLES_WITHOUT_TTL = 4_096, 32_768
+"""A value with a TTL, or without one, is always counted if so many like it fill the map. The second number is greater,
+so that a few sessions without a TTL already earn a reserve."""
 
-COUNTER_TTL = -1
+COUNTER_TTL = 2**60
 """Stands for the TTL of a counter that began without one. Its entries have no timestamp from which to measure it."""
 
 _TTL_UNIT_MICROS = 910_000
@@ -54,7 +55,7 @@ type Kind = int
 
 def broad_kind(length: int, ttl_micros: int, is_fixed: bool = False) -> Kind:
     """Returns the broad kind of a value of `length` bytes. `ttl_micros` is 0 without a TTL, or `COUNTER_TTL`."""
-    ttl_class = 2 + (ttl_micros // _TTL_UNIT_MICROS).bit_length() if ttl_micros > 0 else -ttl_micros
+    ttl_class = 1 + (ttl_micros // _TTL_UNIT_MICROS).bit_length() if ttl_micros > 0 else 0
     kind = (3 * ttl_class + 1 + (length > _TINY_BYTES) + (length > _MEDIUM_BYTES)) * 2 * _WORDS
     return -kind if is_fixed else kind
 
@@ -69,7 +70,7 @@ def ttl_of(key: bytes, entry: Entry, expiry: UnixMicros) -> int:
     """Returns the `ttl_micros` of a stored value with this expiry."""
     if not expiry:
         return 0
-    return COUNTER_TTL if key[0] == INTERNAL or may_be_anchor(entry) else max(1, expiry - entry.stamp)
+    return COUNTER_TTL if key[0] == INTERNAL or may_be_anchor(entry) else expiry - entry.stamp
 
 
 class Kinds:
@@ -81,13 +82,15 @@ class Kinds:
     def __init__(self, table: Table) -> None:
         self.large_bytes = LARGE_SHARE * table.max_bytes
         self.min_value_bytes = table.max_bytes // table.max_entries
-        self._sample_bytes = max(1, table.max_bytes // SAMPLES)
+        self._sample_bytes = [max(1, table.max_bytes // samples) for samples in (SAMPLES_WITHOUT_TTL, SAMPLES)]
         self.sizes: dict[Kind, int] = {}
         """The estimated size of each broad and narrow kind."""
         self.kept_sizes: dict[Kind, int] = {}
         """The estimated size of the kept values of each narrow kind."""
         self.small_fixed_bytes = 0
         """The estimated size of the fixed values whose narrow kind is not large."""
+        self.version = 0
+        """Grows with each counted change."""
         self.kept_bytes = self.kept_entries = 0
         """The exact bytes and number of the entries of kept values."""
 
@@ -95,20 +98,20 @@ class Kinds:
         """Adds a stored value with this expiry and last use to its kinds, or with the `sign` -1 removes it."""
         length = len(entry.value or b"")
         size = len(key) + length + len(entry.attributes)
-        is_kept = not used and expiry and is_persistent(entry.attributes)
-        if is_kept:
+        if is_kept_value := expiry and not used and is_kept(entry.attributes):
             self.kept_bytes += sign * size
             self.kept_entries += sign
-        if size < self.min_value_bytes:
-            size = self.min_value_bytes
-        if crc32(key) % self._sample_bytes >= size or not (name := client_key(key)):
+        sample_bytes = self._sample_bytes[expiry > 0]
+        draw = crc32(key) % sample_bytes
+        if (draw >= size and draw >= self.min_value_bytes) or not (name := client_key(key)):
             return
-        weight, is_fixed = sign * max(size, self._sample_bytes), not (used or is_kept)
+        self.version += 1
+        weight, is_fixed = sign * max(size, self.min_value_bytes, sample_bytes), not (used or is_kept_value)
         broad = broad_kind(length, ttl_of(key, entry, expiry), is_fixed)
         narrow = narrow_kind(name, broad)
         _add(self.sizes, broad, weight)
         total = _add(self.sizes, narrow, weight)
-        if is_kept:
+        if is_kept_value:
             _add(self.kept_sizes, narrow, weight)
         elif is_fixed:
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)

@@ -28,7 +28,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from gossip.store.counters.pn_counter import client_key
-from gossip.store.entries.attributes import expiry_of, flags_of, is_kept
+from gossip.store.entries.attributes import expiry_of, is_fixed, is_kept
 from gossip.store.entries.entry import Entry
 from gossip.store.errors import KindTooLarge
 from gossip.store.keys.sessions import is_session_key
@@ -78,34 +78,46 @@ class SmallKinds:
         self._lru = lru
         self._capacity = capacity
         self.is_enabled = is_enabled
+        self._measured_version = -1
+        """The `Kinds.version` at which the next two figures were measured. That is too slow for each write."""
+        self._free_bytes = 0.0
+        """The free part of the pool."""
+        self._broad_only_bytes = 0.0
+        """The part of the pool that only small broad kinds may use."""
 
     # Keeping
 
     def keeps(self, key: bytes, length: int, ttl_micros: int, unstored: Unstored | None = None) -> bool:
         """Returns whether to keep a Redis client's new value of `length` bytes. If so, adds it to `unstored`."""
-        kinds = self._kinds
-        size, broad = max(len(key) + length, kinds.min_value_bytes), broad_kind(length, ttl_micros)
-        narrow = narrow_kind(key, broad)
-        broad_size, narrow_size = kinds.sizes.get(broad, 0) + size, kinds.sizes.get(narrow, 0) + size
-        old = self._table.find(key) if kinds.kept_entries else None
-        kept_value = old.value if old and is_kept(old.attributes) else None
-        if (narrow_size > kinds.large_bytes and kept_value is None) or is_session_key(key):
+        if is_session_key(key):
             return False
-        max_bytes, capacity = self._table.max_bytes, self._capacity
-        pool = max_bytes * pool_share(capacity.fixed_fill(), has_sessions=self._lru.sessions.count > 0)
-        free = pool - max_bytes * capacity.kept_fill()
+        kinds, size, broad = self._kinds, len(key) + length, broad_kind(length, ttl_micros)
+        if self._measured_version != kinds.version:
+            self._measure_pool()
+        free, broad_size = self._free_bytes, kinds.sizes.get(broad, 0) + size
         if unstored:
-            broad_size, narrow_size = broad_size + unstored[broad], narrow_size + unstored[narrow]
-            free -= unstored[_ALL]
-        if kept_value is not None:
-            size = length - len(kept_value)
-            keeps = size <= max(0.0, free)
-        else:
-            narrow_free = free - (1 - NARROW_PART_OF_POOL) * pool
-            keeps = broad_size <= min(kinds.large_bytes, free) or narrow_size <= min(kinds.large_bytes, narrow_free)
-        if keeps and unstored is not None:
-            unstored.update({broad: size, narrow: size, _ALL: size})
-        return keeps
+            free, broad_size = free - unstored[_ALL], broad_size + unstored[broad]
+        if broad_size > kinds.large_bytes or broad_size > free:
+            narrow = narrow_kind(key, broad)
+            narrow_size = kinds.sizes.get(narrow, 0) + size + (unstored[narrow] if unstored else 0)
+            is_large = narrow_size > kinds.large_bytes or narrow_size > free - self._broad_only_bytes
+            if is_large and not self._stays_kept(key, length, free):
+                return False
+        if unstored is not None:
+            unstored.update(dict.fromkeys((broad, narrow_kind(key, broad), _ALL), max(size, kinds.min_value_bytes)))
+        return True
+
+    def _stays_kept(self, key: bytes, length: int, free_bytes: float) -> bool:
+        old = self._table.find(key)
+        if old is None or old.value is None or not is_kept(old.attributes):
+            return False
+        return length - len(old.value) <= max(0.0, free_bytes)
+
+    def _measure_pool(self) -> None:
+        self._measured_version = self._kinds.version
+        pool = pool_share(self._capacity.fixed_fill(), has_sessions=self._lru.sessions.count > 0)
+        self._free_bytes = (pool - self._capacity.kept_fill()) * self._table.max_bytes
+        self._broad_only_bytes = (1 - NARROW_PART_OF_POOL) * pool * self._table.max_bytes
 
     @property
     def has_outgrown_values(self) -> bool:
@@ -153,7 +165,7 @@ class SmallKinds:
             self._check_growth(
                 (key, len(value), expiry_of(attributes), self._capacity.growth(key, value, attributes))
                 for key, (value, attributes) in items.items()
-                if value is not None and flags_of(attributes) is None and not is_kept(attributes)
+                if value is not None and is_fixed(attributes)
             )
 
     def check_reserve_for_sizes(self, sizes: Mapping[bytes, int]) -> None:
@@ -168,7 +180,7 @@ class SmallKinds:
         written: dict[tuple[Kind, Kind], bytes] = {}
         for key, length, expiry, added in writes:
             if added > 0 and (name := client_key(key)):
-                broad = broad_kind(length, expiry and max(1, expiry - now), is_fixed=True)
+                broad = broad_kind(length, expiry and expiry - now, is_fixed=True)
                 narrow, size = narrow_kind(name, broad), max(added, kinds.min_value_bytes)
                 growth.update({broad: size, narrow: size, _ALL: size})
                 written[broad, narrow] = name

@@ -398,3 +398,22 @@ def test_renewal_of_a_long_value_reserves_a_key_on_which_pods_take_turns(first, 
     with Pod(cluster.first) as pod:
         pod.run("EXPIRE @ 900", NAME)
     assert ttls(cluster) == [900, at_peers, at_peers]
+
+
+# The fast path
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("written_under", SETTINGS)
+@pytest.mark.parametrize("setting", SETTINGS)
+def test_lone_expire_stores_the_same_as_expire_in_a_transaction(written_under, setting):
+    rows = [*{first: None for first, _ in RENEWALS + OTHER_CHANGES}, "PUT /map/@?ttl=600 v", "SET @ v; EXPIRE @ 600"]
+    with Pod(Cluster(1, **SETTINGS[written_under]).first) as writer:
+        writer.run_each(rows)
+    stored = []
+    for renewal in "EXPIRE @ 900", "MULTI; EXPIRE @ 900; EXEC":
+        with Pod(Cluster(1, **SETTINGS[setting]).first) as pod:
+            pod.api.store.merge(writer.api.store.items())
+            pod.run_each([renewal] * len(rows))
+        stored.append((dict(pod.api.store.items()), pod.api.store.cache.was_read(b"cache/0")))
+    assert stored[0] == stored[1]

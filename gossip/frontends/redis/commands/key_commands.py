@@ -109,7 +109,7 @@ def _expire(unit: bytes) -> CommandSpec:
         return expiry.new_expiry(database, args[1], unit) if allows_extension else 0
 
     row = _write(partial(expiry.expire, unit=unit), 2, ANY_NUMBER)
-    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry)
+    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry, renewal_reply=1)
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, value_index: int) -> CommandSpec:

@@ -85,6 +85,8 @@ class CommandSpec(NamedTuple):
     """Tells from the arguments what the command does with its keys."""
     new_expiry: Callable[[Database, Args], UnixMicros] | None = None
     """Tells from the arguments the expiry for `Traits.new_expiries`; 0 if the command does more than to set one."""
+    renewal_reply: int = 0
+    """The reply if the command is a renewal; 0 if that depends on the value."""
     value_index: int = 0
     """The position among the arguments of the value that a command such as SETEX stores; 0 for other commands."""
     writes: bool = False
