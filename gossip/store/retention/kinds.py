@@ -86,7 +86,7 @@ class Kinds:
         self.sizes: dict[Kind, int] = {}
         """The estimated size of each broad and narrow kind."""
         self.kept_sizes: dict[Kind, int] = {}
-        """The estimated size of the kept values of each narrow kind."""
+        """The estimated size of the kept values of each narrow kind, without shards, which follow their counter."""
         self.small_fixed_bytes = 0
         """The estimated size of the fixed values whose narrow kind is not large."""
         self.version = 0
@@ -111,7 +111,7 @@ class Kinds:
         narrow = narrow_kind(name, broad)
         _add(self.sizes, broad, weight)
         total = _add(self.sizes, narrow, weight)
-        if is_kept_value:
+        if is_kept_value and key[0] != INTERNAL:
             _add(self.kept_sizes, narrow, weight)
         elif is_fixed:
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)

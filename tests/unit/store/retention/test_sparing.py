@@ -57,12 +57,23 @@ def test_other_cache_entries_keep_a_tenth_of_the_map_beside_unevictable_values()
     assert (kept(store, sessions), kept(store, locks)) == (sessions[9:], locks[40:])
 
 
-def test_large_value_evicts_sessions_instead_of_itself():
+@pytest.mark.parametrize("pages", [0, 1, 5])
+@pytest.mark.parametrize(("size", "reports"), [(59_000, [b"report"]), (70_000, [])])
+def test_large_value_evicts_no_session_within_their_room(size, reports, pages):
     store = make_store(1, SMALL)
     sessions = write(store, b"sess:", 40)
-    store.write(b"report", bytes(70_000), CACHED)
+    write(store, b"page:", pages)
+    store.write(b"report", bytes(size), CACHED)
     store.cache.make_room()
-    assert (kept(store, [b"report"]), kept(store, sessions)) == ([b"report"], sessions[10:])
+    assert (kept(store, [b"report"]), kept(store, sessions)) == (reports, sessions)
+
+
+def test_sessions_get_half_of_the_little_that_unevictable_values_leave():
+    store = make_store(1, SMALL)
+    write(store, b"flags/", 90, attributes=b"")
+    sessions = write(store, b"sess:", 4)
+    write(store, b"page:", 50)
+    assert kept(store, sessions) == sessions
 
 
 def test_sessions_stay_evictable_so_unevictable_values_may_fill_the_map():

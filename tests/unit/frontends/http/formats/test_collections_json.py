@@ -26,7 +26,7 @@ def api() -> Api:
     api = Api()
     put_hash(api, b"user", {b"name": "Zoë".encode(), b"photo": b"\xff"})
     tags = Fields.of({b"a": b"", b"b\n": b""}).encoded
-    api.store.write(b"tags", tags, VOLATILE_LRU.make_attributes(api.wall() + 10**9, SET))
+    api.store.write(b"tags", tags, api.keyspace.marker.for_value(b"tags", tags, api.wall() + 10**9, SET))
     return api
 
 

@@ -77,9 +77,10 @@ def test_huge_samples_and_unions_are_refused(monkeypatch):
 def test_only_collections_with_a_ttl_are_evicted():
     with serving(store_limits=StoreLimits(store_bytes=20_000)) as redis, redis.client() as client:
         ask(client, "HSET kept f v", "SADD persisted m", "EXPIRE persisted 900", "PERSIST persisted")
-        ask(client, "HSET expiring f v", "EXPIRE expiring 900", "HSET expiring g v")
-        ask(client, "SADD old m", "EXPIRE old 900", "RENAME old renamed")
-        ask(client, "ZADD lasting 1 m", "ZADD window 1 m", "EXPIRE window 900", "ZADD window 2 n")
+        large = "v" * 2600  # over an eighth of the map, so that its kind isn't small
+        ask(client, f"HSET expiring f {large}", "EXPIRE expiring 900", "HSET expiring g v")
+        ask(client, f"SADD old {large}", "EXPIRE old 900", "RENAME old renamed")
+        ask(client, "ZADD lasting 1 m", f"ZADD window 1 {large}", "EXPIRE window 900", "ZADD window 2 n")
         client.pipeline([("SETEX", number, 900, bytes(1000)) for number in range(60)])
         assert ask(client, "TYPE kept", "TYPE persisted", "TYPE lasting") == ["+hash", "+set", "+zset"]
         assert client.ask("EXISTS", "expiring", "renamed", "window") == 0
