@@ -13,7 +13,7 @@ from tests.integration.atomic.linearizability.checker import check
 from tests.integration.atomic.linearizability.history import History
 from tests.integration.atomic.linearizability.recorder import record
 from tests.integration.atomic.linearizability.verdict import assert_all_pass
-from tests.integration.atomic.linearizability.workloads import WORKLOADS, plan
+from tests.integration.atomic.linearizability.workloads import WORKLOADS, plan, seeds_of
 from tests.support.authority import Authority
 from tests.support.netns.network import Network
 from tests.support.nodes import wait_until
@@ -51,10 +51,6 @@ class Pods:
     def _connect(self, host: int) -> Iterator[Client]:
         with self._network.at(host), connected(REDIS_PORT) as client:
             yield client
-
-
-def seeds_of(*workloads: str) -> Iterator[int]:
-    return (seed for seed, name in enumerate(itertools.cycle(WORKLOADS)) if name in workloads)
 
 
 def test_histories_are_linearizable_with_a_secret_and_with_tls(tmp_path: Path, is_full_run: bool) -> None:

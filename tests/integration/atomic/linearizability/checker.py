@@ -64,6 +64,12 @@ def check(history: History) -> Violation | None:
     return None
 
 
+def check_without_plain_reads(history: History) -> Violation | None:
+    """Returns None if the history is linearizable without its plain reads, which a node that lags may answer."""
+    others = [operation for operation in _effective(history) if not is_plain_read(operation.command)]
+    return _search(others, history, "no order explains the replies, even without the plain reads")
+
+
 def racing_reads(history: History) -> list[Operation]:
     """Returns the history's racing reads."""
     operations = _effective(history)

@@ -10,8 +10,8 @@ from contextlib import ExitStack, suppress
 
 from tests.integration.atomic.linearizability.history import History, Operation, Outcome
 from tests.integration.atomic.linearizability.model import KEYS, SCRIPTS, Command, Transaction, keys_of
-from tests.integration.atomic.linearizability.workloads import Plan, Request
-from tests.support.resp import connected
+from tests.integration.atomic.linearizability.workloads import Plan, Request, Tour
+from tests.support.resp import Client, connected
 
 _OUTCOME_OF_ERROR = {
     "-LOADING": Outcome.REFUSED,
@@ -28,7 +28,7 @@ def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = c
     `ports` is called again for the final reads, because a rollout may have replaced a node by then. `connect` gets a
     port, and returns a context manager with a client.
     """
-    recorder, clients = _Recorder(connect, prefix or f"{uuid.uuid4().hex}:"), len(plan.requests_by_client)
+    recorder, clients = _Recorder(connect, prefix or _fresh(plan.key_prefix)), len(plan.requests_by_client)
     start, first_ports = threading.Barrier(clients), ports()
     with ThreadPoolExecutor(clients) as pool:
         runs = [
@@ -39,6 +39,21 @@ def record(plan: Plan, ports: Callable[[], Sequence[int]], connect: Callable = c
     for client, port in enumerate(ports(), clients):
         history += recorder.run_client(client, port, [Request(0.0, plan.final_reads)], lambda: None)
     return history
+
+
+def record_tour(tour: Tour, ports: Sequence[int]) -> History:
+    """Returns the history of a tour on fresh keys. The user's connection to each port counts as a client."""
+    recorder = _Recorder(connected, _fresh(tour.key_prefix))
+    operations: list[Operation] = []
+    with ExitStack() as stack:
+        connections = [stack.enter_context(connected(port)) for port in ports]
+        for node, command in tour.steps:
+            recorder.exchange(connections[node], node, ports[node], [command], operations)
+    return operations
+
+
+def _fresh(prefix: str) -> str:
+    return f"{prefix}{uuid.uuid4().hex}:"
 
 
 class _Recorder:
@@ -62,16 +77,22 @@ class _Recorder:
                 await_start()
             for think_seconds, commands in requests:
                 time.sleep(think_seconds)
-                encoded, first, start = [*map(self._encode, commands)], len(operations), self._milliseconds()
-                operations += [
-                    Operation(client, start, float("inf"), command, "no reply", Outcome.UNKNOWN, position, port)
-                    for position, command in enumerate(commands, first)
-                ]
-                connection.send([arguments for parts in encoded for arguments in parts])
-                for position, parts in enumerate(encoded, first):
-                    reply = [_normalize(connection.read()) for _ in parts][-1]
-                    operations[position] = _answered(operations[position], reply, self._milliseconds())
+                self.exchange(connection, client, port, commands, operations)
         return operations
+
+    def exchange(
+        self, connection: Client, client: int, port: int, commands: list[Command], operations: list[Operation]
+    ) -> None:
+        """Sends commands together, and appends them to `operations`, also if it raises ConnectionError."""
+        encoded, first, start = [*map(self._encode, commands)], len(operations), self._milliseconds()
+        operations += [
+            Operation(client, start, float("inf"), command, "no reply", Outcome.UNKNOWN, position, port)
+            for position, command in enumerate(commands, first)
+        ]
+        connection.send([arguments for parts in encoded for arguments in parts])
+        for position, parts in enumerate(encoded, first):
+            reply = [_normalize(connection.read()) for _ in parts][-1]
+            operations[position] = _answered(operations[position], reply, self._milliseconds())
 
     def _encode(self, command: Command) -> list[list[str | int]]:
         """Returns the Redis commands for a command of the model."""

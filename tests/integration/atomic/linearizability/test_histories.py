@@ -5,15 +5,16 @@ The nodes promise this only while each answers its peers within a second.
 """
 
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 
 import pytest
 
-from tests.integration.atomic.linearizability.checker import check, check_strictly
+from tests.integration.atomic.linearizability.checker import check, check_strictly, check_without_plain_reads
 from tests.integration.atomic.linearizability.history import History
 from tests.integration.atomic.linearizability.pods import PODS, running_pods
-from tests.integration.atomic.linearizability.recorder import record
+from tests.integration.atomic.linearizability.recorder import record, record_tour
 from tests.integration.atomic.linearizability.verdict import assert_all_pass
-from tests.integration.atomic.linearizability.workloads import plan
+from tests.integration.atomic.linearizability.workloads import plan, seeds_of, tour
 from tests.support.nodes import ROOT
 from tests.support.programs import redis_server
 from tests.support.releases import PREVIOUS_RELEASE, check_out
@@ -40,6 +41,23 @@ def test_histories_of_three_nodes_are_linearizable(is_full_run, cache_prefixes):
     with running_pods(f"--cache-prefixes={cache_prefixes}") as pods:
         histories = {seed: record(plan(seed), pods.redis_ports) for seed in seeds}
     assert_all_pass(histories, check)
+
+
+def test_writes_and_scripts_are_linearizable_with_a_majority(is_full_run):
+    """The other workloads have commands whose reply comes from the local replica, such as EXPIRE and WATCH."""
+    seeds = islice(seeds_of("strings", "locks", "repeats", "sessions"), 200 if is_full_run else 24)
+    with running_pods("--redis-wait=majority") as pods:
+        histories = {seed: record(plan(seed), pods.redis_ports) for seed in seeds}
+    assert_all_pass(histories, check_without_plain_reads)
+
+
+@pytest.mark.parametrize(("wait", "tours"), [("all", 20), ("majority", 80)])
+def test_last_answered_set_wins_if_values_repeat(is_full_run, wait, tours):
+    """With `all`, a node lags after nearly each fill. With `majority`, it lags after a few writes in a hundred."""
+    seeds = range(5 * tours if is_full_run else tours)
+    with running_pods(f"--redis-wait={wait}", "--cache-prefixes=cache/") as pods:
+        histories = {seed: record_tour(tour(seed), pods.redis_ports()) for seed in seeds}
+    assert_all_pass(histories, check_strictly, tour)
 
 
 @pytest.mark.parametrize("version", ["this", pytest.param(PREVIOUS_RELEASE, marks=pytest.mark.release)])

@@ -6,14 +6,18 @@ from collections.abc import Callable, Mapping
 from tests.integration.atomic.linearizability.checker import Violation, racing_reads
 from tests.integration.atomic.linearizability.history import History, Outcome
 from tests.integration.atomic.linearizability.model import is_plain_read
-from tests.integration.atomic.linearizability.workloads import plan
+from tests.integration.atomic.linearizability.workloads import Plan, Tour, plan
 
 _PRINTED_VIOLATIONS = 3
 
 
-def assert_all_pass(histories: Mapping[int, History], checker: Callable[[History], Violation | None]) -> None:
-    """Checks the histories, given by the seeds of their plans. Fails with the first few that `checker` rejects."""
-    violations = {plan(seed).name: found for seed, history in histories.items() if (found := checker(history))}
+def assert_all_pass(
+    histories: Mapping[int, History],
+    checker: Callable[[History], Violation | None],
+    source: Callable[[int], Plan | Tour] = plan,
+) -> None:
+    """Checks the histories, given by their seeds for `source`. Fails with the first few that `checker` rejects."""
+    violations = {source(seed).name: found for seed, history in histories.items() if (found := checker(history))}
     operations = [operation for history in histories.values() for operation in history]
     outcomes = Counter(operation.outcome.value for operation in operations)
     reads = sum(is_plain_read(operation.command) for operation in operations)

@@ -4,16 +4,21 @@ A workload is a function that returns the choices for a client's next command, w
 """
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import cycle
 from typing import NamedTuple
 
 from tests.integration.atomic.linearizability.model import KEYS, Command, Transaction
+from tests.integration.atomic.linearizability.pods import PODS
 
 CLIENTS = 6
 COMMANDS_PER_CLIENT = 5
 _TTLS = [2**exponent for exponent in range(8, 30)]
 """Seconds. No key expires, and a reply to TTL rounds to the TTL that was set. A longer TTL is at least twice as long,
 so no command is a renewal, which Guarantees exempts: other pods may report the older TTL for a quarter of a second."""
+
+_REPEATED_VALUES, _REPEATED_TTL = ("on", "off"), "4096"
+"""A SET with one of these values often has the bytes that its key has, or has just had, and a later expiry."""
 
 _PIPELINE_SHARE = 0.2
 _THINK_SECONDS = (0.0, 0.0, 0.001, 0.003, 0.01)
@@ -34,6 +39,7 @@ class Plan(NamedTuple):
     requests_by_client: list[list[Request]]
     final_reads: list[Command]
     """The reads that each node gets after the clients have ended."""
+    key_prefix: str = ""
 
 
 class _Arguments:
@@ -190,11 +196,22 @@ def _watches(new: _Arguments) -> list[Command]:
     ]
 
 
+def _repeats(new: _Arguments) -> list[Command]:
+    key, value = new.key(), new.choice(_REPEATED_VALUES)
+    return [
+        *[("SET", key, value, "EX", _REPEATED_TTL), ("SETEX", key, _REPEATED_TTL, value)] * 2,
+        ("DEL", key),
+        ("EVAL", "snapshot", key),
+        ("GET", key),
+    ]
+
+
 class _Workload(NamedTuple):
     choices: Callable[[_Arguments], list[Command]]
     key_counts: tuple[int, ...]
     read: str = "GET"
     """The command that reads a key's whole value."""
+    key_prefix: str = ""
 
 
 WORKLOADS = {
@@ -208,7 +225,14 @@ WORKLOADS = {
     "sets": _Workload(_sets, (1, 2), "SMEMBERS"),
     "transactions": _Workload(_transactions, (2, 3)),
     "watches": _Workload(_watches, (1, 2)),
+    "repeats": _Workload(_repeats, (1, 2)),
+    "sessions": _Workload(_repeats, (1, 2), key_prefix="session:"),
 }
+
+
+def seeds_of(*workloads: str) -> Iterator[int]:
+    """Yields the seeds of these workloads' plans, without end."""
+    return (seed for seed, name in enumerate(cycle(WORKLOADS)) if name in workloads)
 
 
 def plan(seed: int) -> Plan:
@@ -218,7 +242,33 @@ def plan(seed: int) -> Plan:
     keys = KEYS[: rng.choice(workload.key_counts)]
     arguments = _Arguments(rng, keys)
     requests = [_requests(rng, lambda: arguments.draw(workload.choices)) for _ in range(CLIENTS)]
-    return Plan(f"{name}, seed {seed}", requests, [(read, key) for key in keys for read in (workload.read, "TTL")])
+    final_reads = [(read, key) for key in keys for read in (workload.read, "TTL")]
+    return Plan(f"{name}, seed {seed}", requests, final_reads, workload.key_prefix)
+
+
+class Tour(NamedTuple):
+    """What one user sends to several nodes, each command after the previous reply."""
+
+    name: str
+    steps: list[tuple[int, Command]]
+    """Each command, with the index of its node."""
+    key_prefix: str
+
+
+def tour(seed: int) -> Tour:
+    """Returns the tour for a seed: a value, another value, and the first again, on keys that begin absent.
+
+    A node that lags gets the last SET while it still has the same bytes. Concurrent clients would hide its loss behind
+    their own writes. Consecutive seeds take the kinds of keys in turn.
+    """
+    rng, prefix = random.Random(seed), ("status:", "session:", "cache/", "cache/session:")[seed % 4]
+    steps: list[tuple[int, Command]] = []
+    for key in KEYS * 2:
+        (one, other), (value, other_value) = rng.sample(range(PODS), 2), rng.sample(_REPEATED_VALUES, 2)
+        writes = (one, value), (other, other_value), (one, value)
+        steps += [(node, ("SET", key, each, "EX", _REPEATED_TTL)) for node, each in writes]
+        steps.append((rng.randrange(PODS), ("EVAL", "snapshot", key)))  # a script sees each node's writes
+    return Tour(f"tour of {prefix}, seed {seed}", steps, prefix)
 
 
 def _requests(rng: random.Random, next_command: Callable[[], Command]) -> list[Request]:
