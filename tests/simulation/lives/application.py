@@ -128,7 +128,7 @@ class Application:
         self.renew(sidecar, [key], self._session_seconds)
 
     def create(self, sidecar, kind, ttl=0):
-        key = f"{kind}-{next(self._numbers)}".encode()
+        key = f"{kind}:{next(self._numbers)}".encode()  # with a colon, a session is named like a framework's
         self._put(sidecar, key, encode_attributes(_expiry(sidecar, ttl)) if ttl else b"")
         return key
 
@@ -142,7 +142,7 @@ class Application:
             self._checks.on_delete(sidecar, key)
         elif key.startswith(b"session"):
             self._stolen = [key]
-        self._survival.on_delete(key)
+        self._survival.forget(key)
         run = sidecar.node.keyspace.executor.run
         self._deletes.delete(sidecar, key, partial(run, lambda keyspace: keyspace.delete([key]), [key], DELETE))
 
@@ -151,7 +151,7 @@ def _renew_at_redis_port(sidecar, key, ttl):
     """Renews half of the sessions as Flask does: by writing the same bytes, if the manual says that it is no write."""
     layer, expiry = sidecar.node.keyspace, _expiry(sidecar, ttl)
     keyspace = layer.replica.recording(layer.new_write_record(ALL))
-    entry = keyspace.get(key) if int(key.split(b"-")[1]) % 2 and sidecar.bootstrap.reads.is_open else None
+    entry = keyspace.get(key) if int(key.split(b":")[1]) % 2 and sidecar.bootstrap.reads.is_open else None
     left = (entry.expires_at - keyspace.now()) / MICROS if entry else 0
     if 60 <= left < ttl:
         keyspace.overwrite(key, entry.value, encode_attributes(expiry))

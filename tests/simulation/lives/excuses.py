@@ -27,6 +27,7 @@ class Excuse(Limits):
     STOP_BEFORE_CLOCK_REPAIR = f"{_GUARANTEES}#clocks"
     GROUP_WITH_WRONG_CLOCK = f"{_MECHANISMS}#wrong-clocks"
     SIDE_THAT_SHRANK = f"{_MECHANISMS}#stale-nodes"
+    RENEWAL_OF_REPLACED_SESSION = f"{_GUARANTEES}#renewals"
 
     # For a deleted key that returns, or a needless verdict
     WRONG_CLOCK = f"{_GUARANTEES}#clocks"

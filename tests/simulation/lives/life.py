@@ -7,6 +7,7 @@ from datetime import timedelta
 from functools import partial
 from itertools import count
 from textwrap import shorten
+from unittest import mock
 
 from gossip.observability.logs import Logfmt, faults_log
 from tests.simulation.lives.application import Application
@@ -16,6 +17,7 @@ from tests.simulation.lives.excuses import Excuse
 from tests.simulation.lives.kubernetes import UNREADY_AFTER_SECONDS, Deployment, Template
 from tests.simulation.lives.network import SMALL_BYTES, Network
 from tests.simulation.lives.survival import Survival
+from tests.simulation.lives.switches import Switches
 from tests.simulation.lives.virtual_time import Timeline
 from tests.support.outside import settings_with
 
@@ -45,6 +47,7 @@ class Life(logging.Handler):
         self._survival = survival = Survival(timeline, self._excuse)
         self._deletes = deletes = Deletes(timeline, settings, self._excuse)
         self.application = Application(rng, checks, survival, deletes, self._note, settings.tombstone_ttl)
+        self.switches = Switches(survival, self._excuse)
         timeline.after_step, network.on_request = checks.after_step, checks.on_request
         self._revisions = count(2)
         self._is_recovering = False
@@ -64,7 +67,8 @@ class Life(logging.Handler):
         log.handlers, log.propagate = [self], False
         log.setLevel(logging.INFO)
         try:
-            self._live()
+            with mock.patch("time.monotonic", self.timeline.monotonic):  # for the executor and its waits
+                self._live()
             self._note("life", "ends: all pods are ready with one map, and each check has held")
         except Violation as violation:
             self._note("FAILED", str(violation))

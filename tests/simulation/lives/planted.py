@@ -1,5 +1,8 @@
 """Faults that the lives must find. Each function plants one in the product, with `patch` in place of `setattr`."""
 
+from gossip.keyspace import keyspace
+from gossip.keyspace.effect import OVERWRITE
+from gossip.keyspace.executor import Executor
 from gossip.keyspace.replica_keyspace import ReplicaKeyspace
 from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
@@ -33,7 +36,24 @@ def no_blind_deletes(patch):
 
 @fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
 def rewrite_is_a_write(patch):
-    patch(ReplicaKeyspace, "_extend_rewritten", lambda *_: False)
+    patch(ReplicaKeyspace, "_extends_sessions", lambda _: False)
+
+
+@fault(scripts.minority_gets_page_views_after_a_log_out, check="undone delete")
+def rewrite_reserves_nothing(patch):
+    patch(Executor, "effect_of_overwrite", lambda *_: OVERWRITE)
+
+
+@fault(scripts.all_sets_a_key_in_a_partition, check="lost write")
+def any_key_is_a_session(patch):
+    patch(keyspace, "is_session_key", lambda _: True)
+
+
+@fault(scripts.majority_sets_a_key_at_a_slow_pod, scripts.majority_sets_a_session_at_a_slow_pod, check="lost write")
+def each_rewrite_is_a_renewal(patch):
+    rewrite_reserves_nothing(patch)
+    any_key_is_a_session(patch)
+    patch(ReplicaKeyspace, "_extends_sessions", lambda _: True)
 
 
 @fault(scripts.delete_before_the_value_arrives, check="undone delete")

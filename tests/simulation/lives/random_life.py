@@ -4,6 +4,7 @@ import random
 from functools import partial
 
 from gossip.sync.histories import GRACE_SECONDS
+from gossip.sync.push.wait_setting import ALL, MAJORITY
 from tests.simulation.lives.application import CROWD_SECONDS
 from tests.simulation.lives.life import Life
 
@@ -67,6 +68,7 @@ class RandomLife(Life):
             self._logged_faults.clear()
             self.application.uses_tokens = self._rng.random() < 0.7
             event()
+            self._flip_switches()
             if self._has_long_faults and event in (self._cut_off, self._close_one_way, self._lower_mtu, self._pause):
                 self._be_quiet()
                 if self._rng.random() < 0.5:
@@ -75,6 +77,12 @@ class RandomLife(Life):
         self.recover()
 
     # The applications
+
+    def _flip_switches(self):
+        if sidecars := [pod.sidecar for pod in self.deployment.active_pods if pod.is_ready and pod.sidecar]:
+            for wait in ALL, MAJORITY:
+                switch = self.switches.new(wait, is_named_like_session=self._rng.random() < 0.5)
+                self.switches.flip(switch, *self._rng.choices(sidecars, k=2))
 
     def _delete_many_keys(self):
         for sidecar in self.deployment.sidecars[:1]:

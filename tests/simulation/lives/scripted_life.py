@@ -7,6 +7,7 @@ from gossip.parsing.address import Address
 from gossip.sync.round.initiator import EXCHANGE_SECONDS
 from tests.simulation.lives.checks import Violation
 from tests.simulation.lives.life import START_SECONDS, Life
+from tests.simulation.lives.redis_client import send_write
 
 DEFAULT_SETTINGS = {"BOOTSTRAP_POLICY": "strict", "WAIT_FOR_SUCCESSOR": "on", "TOMBSTONE_TTL": "600"}
 DNS_SECONDS = 1
@@ -35,9 +36,10 @@ class ScriptedLife(Life):
         self.timeline.run(seconds)
 
     def wait_until(self, is_done, goal):
-        """Returns at the instant at which `is_done` returns a true value."""
-        if not self.timeline.run_until(is_done, START_SECONDS):
+        """Returns the first true value of `is_done`, at that instant."""
+        if not (result := self.timeline.run_until(is_done, START_SECONDS)):
             raise Violation("no recovery", f"the script waits in vain until {goal}")
+        return result
 
     def expect(self, is_true, fact):
         if not is_true:
@@ -108,6 +110,22 @@ class ScriptedLife(Life):
 
     def delete(self, pod, key):
         self.request(pod, f"deletes {key.decode()}", self.application.delete, key)
+
+    def send(self, pod, wait, command):
+        """Sends a Redis command with this REDIS_WAIT, and waits for its reply. Returns False if that is an error."""
+        sidecar, replies = pod.sidecar, []
+        self._note(sidecar, f"gets {command}, with {wait}")
+        sidecar.new_thread(
+            "client", lambda: replies.append(send_write(sidecar, wait, *command.encode().split()))
+        ).start()
+        return self.wait_until(lambda: replies, "the client has its reply")[0]
+
+    def flip(self, switch, one, other):
+        """Sets a switch at two pods, and waits for the replies, which must be OK."""
+        self._note(one.sidecar, f"and {other.sidecar} flip {switch.key.decode()}, with {switch.wait}")
+        replies = self.switches.flip(switch, one.sidecar, other.sidecar)
+        self.wait_until(lambda: len(replies) == 3, "the user has all replies")
+        self.expect(all(replies), "each SET gets OK")
 
     def leave_tombstone(self, pod):
         """Writes and deletes a key. The end of its tombstone raises the pod's GC watermark."""

@@ -5,6 +5,7 @@ the excuses that it needs, and the settings that differ from the defaults in `sc
 """
 
 from gossip.sync.bootstrap.phases import Phase
+from gossip.sync.push.wait_setting import ALL, MAJORITY
 from tests.simulation.lives.application import CROWD_SECONDS, YEAR_SECONDS
 from tests.simulation.lives.catalog import Scripts
 from tests.simulation.lives.deletes import NOTICE_SECONDS
@@ -194,6 +195,58 @@ def partition_ends_before_the_tombstone(life):
     life.cut_off(life.b)
     life.delete(one, token)
     life.pass_time(150)
+
+
+# Values that repeat
+
+
+def _flip_at_a_slow_pod(life, wait, is_named_like_session):
+    _, fast, slow = life.add_pods(life.a, life.b, life.c)
+    life.slow_down(life.c, 5000)
+    life.flip(life.switches.new(wait, is_named_like_session), slow, fast)
+
+
+@script()
+def majority_sets_a_key_at_a_slow_pod(life):
+    _flip_at_a_slow_pod(life, MAJORITY, is_named_like_session=False)
+
+
+@script()
+def majority_sets_a_session_at_a_slow_pod(life):
+    _flip_at_a_slow_pod(life, MAJORITY, is_named_like_session=True)
+
+
+@script()
+def all_sets_a_session_at_a_slow_pod(life):
+    _flip_at_a_slow_pod(life, ALL, is_named_like_session=True)
+
+
+def _flip_across_a_partition(life, is_named_like_session):
+    one, other = life.add_pods(life.a, life.b)
+    life.cut_off(life.a)
+    life.flip(life.switches.new(ALL, is_named_like_session), one, other)
+
+
+@script()
+def all_sets_a_key_in_a_partition(life):
+    _flip_across_a_partition(life, is_named_like_session=False)
+
+
+@script(Excuse.RENEWAL_OF_REPLACED_SESSION)
+def all_sets_a_session_in_a_partition(life):
+    _flip_across_a_partition(life, is_named_like_session=True)
+
+
+@script()
+def minority_gets_page_views_after_a_log_out(life):
+    one, _, minority = life.add_pods(life.a, life.b, life.c)
+    page_view = "SET session:ann cart EX 3600"
+    life.expect(life.send(minority, MAJORITY, page_view), "the log-in gets OK")
+    life.cut_off(life.c)
+    life.delete(one, b"session:ann")
+    for _ in range(3):  # before and after the pod has noticed the partition
+        life.expect(not life.send(minority, MAJORITY, page_view), "the page view gets an error")
+        life.wait(NOTICE_SECONDS / 2)
 
 
 # Stale pods

@@ -5,6 +5,7 @@ Only what holds sockets is replaced: HTTP and signatures between the nodes, the 
 
 import math
 import random
+from collections import deque
 from functools import partial
 from types import SimpleNamespace
 
@@ -17,6 +18,7 @@ from gossip.security.credentials import Credentials
 from gossip.sync.peers import readiness
 from gossip.sync.peers.discovery import LOOKUP_SECONDS, DnsDiscovery, ReadyPods, known_peers
 from gossip.sync.push.broadcast import Broadcaster
+from gossip.sync.push.group_commit import GroupCommit
 from gossip.sync.push.pusher import push_timeout
 from gossip.sync.push.renewals import Renewals
 from gossip.sync.push.replicator import announce_leave
@@ -167,14 +169,21 @@ class _ReadyPods(_SimulatedDns, ReadyPods):
 
 
 class _Replicator:
-    """Sends each batch of writes from a thread of its own."""
+    """Sends each batch of plain writes from a thread of its own.
 
-    send = wake = replicate = None
+    It also drives the product's group commit and atomic commands, and takes the place of their links.
+    """
 
     def __init__(self, sidecar, rng, store, bridge, protocol, client):
         self._sidecar, self._store, self._protocol, self._client = sidecar, store, protocol, client
         self._broadcaster = Broadcaster(protocol, client.peers, sidecar.settings.gossip_fanout, rng)
         self.renewals = Renewals(client.now, lambda: sidecar.new_thread("renewals", self._push_renewals).start())
+        no_renewals, fanout = Renewals(client.now, wake=lambda: None), sidecar.settings.gossip_fanout
+        links = SimpleNamespace(send=lambda to, pushes, _, on_ack: self.send(to, pushes, on_ack), open_addresses=tuple)
+        self._group_commit = GroupCommit(store.outbox, no_renewals, protocol, client, links, fanout)
+        self._links = {}
+        """By address: the unacked pushes, each with its callback."""
+        self._step_at = math.inf
 
     def start(self):
         self._store.outbox.start(lambda: self._sidecar.new_thread("push", self._push_own).start())
@@ -192,11 +201,49 @@ class _Replicator:
     def in_bulk_load(self):
         return False
 
-    def drive(self, step):
-        pass
-
     def stop(self, timeout):
         pass
+
+    # Writes that wait for acks, and atomic commands
+
+    def drive(self, step):
+        self._step_atomic = step
+
+    def replicate(self, write):
+        self._group_commit.submit(write)
+        self.wake()
+
+    def wake(self):
+        self._step_by(self._client.now())
+
+    def _step_by(self, time):
+        if time < self._step_at:
+            self._step_at = time
+            seconds = max(0, time - self._client.now()) + 1e-6  # as on a real clock, each step takes some time
+            self._sidecar.timeline.call_later(seconds, self._step, self._sidecar)
+
+    def _step(self):
+        now = self._client.now()
+        if now >= self._step_at:
+            self._step_at = math.inf
+            self._step_by(min(self._step_atomic(now), self._group_commit.step(now)))
+
+    def send(self, address, messages, on_ack):
+        if address not in self._links:
+            self._links[address] = deque()
+            self._sidecar.new_thread("link", partial(self._serve_link, address)).start()
+        self._links[address] += [(message, on_ack) for message in messages]
+
+    def _serve_link(self, address):
+        pushes = self._links[address]
+        while pushes:
+            ack = self._exchange(address, pushes[0][0])
+            for _ in range(1 if ack else len(pushes)):  # a connection fails as a whole
+                pushes.popleft()[1](ack)
+            self.wake()
+        del self._links[address]
+
+    # Plain writes
 
     def _push_own(self):
         self._push(self._broadcaster.deliver(self._store.outbox.take_all()))
@@ -215,11 +262,16 @@ class _Replicator:
             self._sidecar.ask_each(deliveries, self._deliver)
 
     def _deliver(self, delivery):
-        client, address, push = self._client, delivery.address, delivery.message
+        delivery.accepted = self._exchange(delivery.address, delivery.message) is not None
+
+    def _exchange(self, address, push):
+        """Returns the ack of a push; None if the peer fails, or is leaving."""
+        client = self._client
         began, timeout = client.now(), push_timeout(client.peers[address])
         try:
             client.verify(client.connection_to(address), push.sender, timeout)
             ack = client.read_ack(address, push, self._sidecar.post(address, codec.encode(push), timeout))
-            delivery.accepted = not ack.sender.leaving
         except PeerFault as fault:
             client.failed(address, fault, began)
+            return None
+        return None if ack.sender.leaving else ack

@@ -40,6 +40,20 @@ class _Write:
         return chain[-1]
 
 
+@dataclass
+class _Unanswered:
+    """A write whose client waits for the reply."""
+
+    sidecar: object
+    value: bytes
+    expiry: float
+    loss: str = ""
+    """How the write has been lost meanwhile, if it has."""
+
+    def is_stored_by(self, sidecar, entry):
+        return sidecar is self.sidecar and entry and entry.value == self.value and entry.expires_at >= self.expiry
+
+
 class Survival:
     """Follows the copies of each acked write, and raises `Violation`."""
 
@@ -48,6 +62,7 @@ class Survival:
         self._timeline, self._excuse = timeline, excuse
         self._sidecars = []
         self._writes = {}
+        self._unanswered = {}
         self._values = {}
         """The value of each key's latest write, unless a client has deleted the key since."""
         self._expired_early = defaultdict(dict)
@@ -66,7 +81,7 @@ class Survival:
     def renew(self, sidecar, key, act):
         """Calls `act`, which renews a key. That counts only for the latest value, because any later write wins."""
         entry = sidecar.store.get(key)
-        if entry and entry.value == self._values.get(key):
+        if entry and self.is_latest(key, entry.value):
             self.write(sidecar, key, act)
         else:
             act()
@@ -75,7 +90,27 @@ class Survival:
         """Calls `act`, which writes or renews a key, and records the result."""
         self._writes.pop(key, None)
         act()
-        entry, has_right_clock = sidecar.store.get(key), not sidecar.pod.machine.clock_lead
+        self._record(sidecar, key, sidecar.store.get(key))
+
+    def write_and_wait(self, sidecar, key, value, expiry, act):
+        """Calls `act`, which writes this value, blocks, and returns whether the client got OK. Returns the same.
+
+        The write is followed from when its pod stores it, but a loss counts only once the client has its OK.
+        """
+        self.forget(key)
+        self._unanswered[key] = awaited = _Unanswered(sidecar, value, expiry)
+        is_ok = act()
+        del self._unanswered[key]
+        if not is_ok:
+            self._writes.pop(key, None)
+        elif awaited.loss:
+            raise Violation("lost write", awaited.loss)
+        elif not self.is_latest(key, value):
+            raise Violation("lost write", f"{sidecar} has answered a write of {key.decode()} that it has not stored")
+        return is_ok
+
+    def _record(self, sidecar, key, entry):
+        has_right_clock = not sidecar.pod.machine.clock_lead
         self._values[key] = entry.value
         is_ahead = entry.stamp > self._timeline.wall_micros() + MICROS
         if is_ahead or not has_right_clock:
@@ -85,9 +120,14 @@ class Survival:
         if has_right_clock or not entry.expires_at:  # or its TTL means nothing
             self._writes[key] = _Write(entry.value, entry.expires_at or math.inf, entry.stamp, is_ahead, {sidecar})
 
-    def on_delete(self, key):
+    def forget(self, key):
+        """Expects nothing more of a key, for example because a client deletes it."""
         self._writes.pop(key, None)
         self._values.pop(key, None)
+
+    def is_latest(self, key, value):
+        """Returns whether this is the value of the key's latest write."""
+        return value == self._values.get(key)
 
     def is_live(self, key):
         """Returns whether the clients expect the key to have a value."""
@@ -102,6 +142,8 @@ class Survival:
             self._expired_early[key].pop(sidecar, None)
         elif old and old.value and self._timeline.wall_micros() < old.expires_at <= sidecar.store.clock.wall():
             self._expired_early[key][sidecar] = self._timeline.now
+        if key in self._unanswered and key not in self._values and self._unanswered[key].is_stored_by(sidecar, entry):
+            self._record(sidecar, key, entry)
         write = self._writes.get(key)
         if not write or write.expiry <= self._timeline.wall_micros():
             return
@@ -179,12 +221,15 @@ class Survival:
         write.former_holders.add(sidecar)
         if write.holders:
             return
-        for remover, peer in write.removals.items():
-            raise Violation("lost write", f"{key.decode()} is gone, because {remover} has removed it for {peer}")
-        if not excuse:
-            raise Violation("lost write", f"{key.decode()} is gone, because {sidecar} has not handed it over")
-        self._excuse(excuse)
         del self._writes[key]
+        causes = [f"{remover} has removed it for {peer}" for remover, peer in write.removals.items()]
+        if excuse and not causes:
+            self._excuse(excuse)
+            return
+        loss = f"{key.decode()} is gone, because {causes[0] if causes else f'{sidecar} has not handed it over'}"
+        if key not in self._unanswered:
+            raise Violation("lost write", loss)
+        self._unanswered[key].loss = loss
 
     def check_reads(self):
         """Reads each key in each pod. Call this when the pods have one map."""
