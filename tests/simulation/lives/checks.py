@@ -382,9 +382,10 @@ class Checks:
             return Excuse.WRONG_CLOCK  # it has kept the peer from turning stale
         if key in self._passed_among_stale:
             return Excuse.RETURN_AMONG_STALE_PODS
-        here, there = self.may_have_heard(sidecar), self._heard_by(sidecar.peer)
-        if any(there.get(pod, -1) < at <= here.get(pod, -1) for at, pod in self._backdatings):
-            return Excuse.CLOCK_BEFORE_START_OF_MAP  # the peer was away, so its map looks like another
+        for present, away in (sidecar, sidecar.peer), (sidecar.peer, sidecar):
+            here, there = self.may_have_heard(present), self._heard_by(away)
+            if any(there.get(pod, -1) < at <= here.get(pod, -1) for at, pod in self._backdatings):
+                return Excuse.CLOCK_BEFORE_START_OF_MAP  # to the pod that was away, the map looks like another
 
         def held(holder, at):
             begin, end = holders.get(holder, (0, 0))

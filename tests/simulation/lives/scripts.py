@@ -451,6 +451,21 @@ def clock_is_set_back_while_a_pod_is_away(life):
     life.pass_time(400)
 
 
+@script(Excuse.CLOCK_BEFORE_START_OF_MAP, Excuse.PARTITION_OUTLASTS_TOMBSTONE)
+def clock_is_set_back_while_the_deleting_pods_are_away(life):
+    one, other, deleter, _ = life.add_pods(life.a, life.a, life.b, life.b)
+    token = life.write(one)
+    life.wait(SETTLE_SECONDS)
+    life.cut_off(life.b)
+    life.move_clock(life.a, -2 * HOUR)
+    life.begin_sync(one, other)
+    life.wait(3 * LATENCY_SECONDS)
+    life.correct_clock(life.a)
+    life.wait(30)  # their rounds also wait for the pods that are away
+    life.pause(life.a)
+    _delete_for_good(life, deleter, token)
+
+
 @script()
 def partition_long_after_a_wrong_clock(life):
     life.add_pods(life.a)
