@@ -226,7 +226,7 @@ def test_cache_over_http_is_refused_before_it_costs_a_session(request_):
         statuses = [pod.api.request(method, path.format(n), VALUE.encode()).status for n in range(100)]
         assert ({*statuses[:66]}, {*statuses[69:]}, left(pod, "sess:{}", 20)) == ({201}, {507}, 20)
         assert pod.api.post("/map", json.dumps({"page:new": {"value": VALUE}}).encode()).status == (
-            201 if "ttl" in path else 507
+            200 if "ttl" in path else 507
         )
 
 
