@@ -50,6 +50,7 @@ from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
+from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
 from gossip.sync.push.renewals import Renewals
@@ -60,9 +61,10 @@ MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
 
-PING_SECONDS = 0.2
-"""Seconds between the pings of a node whose jobs wait. So all nodes find a silent peer in the same second. Otherwise
-each would spend that second while it holds the keys, one after the other."""
+PING_SECONDS = SILENCE_SECONDS / 15
+"""Seconds between the pings of a node whose jobs wait, and before the first. So all nodes find a silent peer at about
+the same time. Otherwise each would wait for that peer while it holds the keys, one after the other. Beside a hung peer,
+a job that queues is answered this much later than other jobs."""
 
 type _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""

@@ -16,7 +16,7 @@ from .pool import Pool
 LOCAL_TURNS = 32
 """Turns for the requests that the node answers by itself."""
 ACK_TURNS = 32
-"""Turns for the writes that wait for acks. Beside a hung peer, each holds a connection for a second or more. All
+"""Turns for the writes that wait for acks. Beside a hung peer, each holds a connection for 0.75 s or more. All
 processes of a pod share the node's connections, 512 by default, which is enough for the turns of 16 processes."""
 
 

@@ -123,7 +123,7 @@ class Pipeline:
         self.has_started = bool(self.unanswered)
 
     def close(self) -> None:
-        """Forgets all commands, because the client has gone. Those that have started still run."""
+        """Forgets all commands, because the connection ends. Those that have started still run."""
         self._unstarted = []
         while self.unanswered:
             self.remove_oldest()

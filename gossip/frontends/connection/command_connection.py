@@ -18,6 +18,8 @@ Invariants:
 - Held replies: the commands behind a write that waits for acks still run, until `Replies` is full.
 - Pending commands: if the executor's outcome is a `Pending`, the client's later commands join the executor's
   `Pipeline`, or wait until that is answered.
+- Stop: a command that a stopping node refuses gets no reply, and the connection closes after the earlier replies.
+  Clients retry after a closed connection, but take an error for a miss.
 - Shares: a large command acquires memory before it is received (`input_share.py`), and a large reply before it is built
   (`shares.py`). The connection releases both.
 """
@@ -56,14 +58,15 @@ from gossip.frontends.connection.states import (
 )
 from gossip.frontends.connection.waiting import Waiting
 from gossip.keyspace.effect import NONE, READ
-from gossip.keyspace.executor import Client
+from gossip.keyspace.executor import Client, ReadsRefused
 from gossip.keyspace.pending import Pending
 from gossip.keyspace.pipeline import MustWait
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import ClientGone, NeedsThread, Overloaded
 from gossip.net.limits import COALESCE_BYTES, RECEIVE_BYTES
 from gossip.parsing.address import Address
-from gossip.store.errors import WriteRefused
+from gossip.store.errors import StoreDraining, WriteRefused
+from gossip.sync.read_gate import ReadGate
 
 log = logging.getLogger("gossipcar.serving")
 
@@ -83,7 +86,7 @@ class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Reques
         """The current command's label, keys and start time, for metrics and the access log."""
         record = port.services.new_write_record(port.wait)
         self._executor = executor = port.services.executor.for_client(
-            Client(record, port.report_missing_acks, lambda: self._waiting.await_acks())
+            Client(record, port.report_missing_acks, self._await_reads)
         )
         self._keyspace = executor.replica_for(NONE)
         """The local replica, for the handlers of the commands that `await_access` has allowed."""
@@ -100,6 +103,9 @@ class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Reques
         self._shedding = Shedding(states, self._flow, replies, self.backlog_error, port.memory.max_reply_bytes)
         resume = partial(server.notify, self)
         self._waiting = Waiting(client, states, self._flow, pipeline, replies, share, resume, self.disconnected)
+
+    def _await_reads(self, reads: ReadGate) -> str | None:
+        return self._waiting.await_reads(reads, self._call.has_reply)
 
     # Read, run, reply. The server then calls `flush`, which sends the queued replies.
 
@@ -142,6 +148,9 @@ class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Reques
         """Calls `run(*args)`, which runs the current command, and queues its reply, unless the command is pending."""
         try:
             reply = run(*args)
+        except StoreDraining, ReadsRefused:
+            self._end_without_reply()
+            return
         except WriteRefused as error:
             reply = self._refusal(error)
         except NeedsThread, OSError:  # with OSError, the client has disconnected during a long reply
@@ -160,6 +169,14 @@ class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Reques
         self._replies.add(chunks, self._call, status)
         if self._input.share.size or self._account.has_share:
             self._release_shares()
+
+    def _end_without_reply(self) -> None:
+        """Ends the connection in place of the current command's reply."""
+        self._states.on_commands(Event.END)
+        # The pending commands behind it have written nothing either, and the client would take a reply for this one's.
+        self._pipeline.close()
+        self._replies.add((), self._call, 503)
+        self._release_shares()
 
     # The ways to `_run_and_reply`
 
@@ -246,7 +263,8 @@ class CommandConnection[Request, Reply](PolledConnection, CommandProtocol[Reques
             self._waiting.start_pipeline()
             self._flow.send()
         self._run_and_reply(self._reply_of, outcome)
-        self._pipeline.remove_oldest()
+        if self._pipeline.unanswered:  # unless the connection has ended without a reply
+            self._pipeline.remove_oldest()
 
     def _reply_of(self, outcome: Reply | Pending[Reply]) -> Reply:
         if not isinstance(outcome, Pending):

@@ -44,10 +44,9 @@ class Call:
     keys: Sequence[bytes] = ()
     bytes_sent: int = 0
     """Bytes of a long, streamed reply that were sent while the command still ran, for the access log."""
-    wants_acks: bool = True
-    """Whether a plain write waits for acks; False if the client reads no reply to a success."""
     has_reply: bool = True
-    """False if the client reads no reply, not even an error, as with memcached's `noreply`."""
+    """False if the client reads no reply, not even an error, as with memcached's `noreply`. A plain write then waits
+    for no acks."""
 
 
 class _Held(NamedTuple):
@@ -110,7 +109,7 @@ class Replies:
         message.
         """
         if self.record.needs_acks and call:
-            if call.wants_acks:
+            if call.has_reply:
                 self._hold(chunks, call, status, is_write=True)
                 return
             self.acks.add_unanswered()

@@ -22,6 +22,7 @@ from gossip.frontends.connection.states import AT_EOF, ON_WORKER, SERVING, State
 from gossip.keyspace.pipeline import Pipeline
 from gossip.net.blocking import blocking_allowed
 from gossip.net.errors import ClientGone, NeedsThread
+from gossip.sync.read_gate import ReadGate
 
 type Step = Callable[[], None]
 
@@ -29,7 +30,7 @@ log = logging.getLogger("gossipcar.serving")
 
 
 class Waiting:
-    """The waits of one connection: for acks, for pending commands, and for its client to read. Not thread-safe."""
+    """The waits of one connection: for acks, pending commands, the read gate, and its client. Not thread-safe."""
 
     def __init__(
         self,
@@ -116,6 +117,30 @@ class Waiting:
         self._replies.await_acks()
         self._share.release_acked()
         self._flow.send()
+
+    def await_reads(self, reads: ReadGate, has_reply: bool) -> str | None:
+        """Sends the earlier replies, and blocks while the read gate is closed. Returns why the command must fail.
+
+        Raises ClientGone if the client gives up meanwhile. It may send the command again, which would then run twice.
+        A client that closes its side right after its command, as `nc` does, or that reads no reply, hasn't given up.
+        """
+        has_waited = False
+
+        def check_client() -> None:
+            nonlocal has_waited
+            if not self._has_client_closed():
+                has_waited = has_reply
+            elif has_waited:
+                raise ClientGone
+
+        self.await_acks()
+        return reads.wait_for_command(check_client)
+
+    def _has_client_closed(self) -> bool:
+        try:
+            return not self._socket.recv(1, socket.MSG_PEEK)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError)
 
     def send_progress(self) -> bool:
         """Sends the writes and replies of a pipeline that is still running. Raises OSError.

@@ -184,7 +184,7 @@ WAIT = PeerCount(
 )
 ACK_TIMEOUT = Seconds(
     "timeout",
-    {"type": "number", "minimum": 0, "maximum": round(MAX_WAIT_SECONDS), "default": round(WAIT_SECONDS)},
+    {"type": "number", "minimum": 0, "maximum": round(MAX_WAIT_SECONDS), "default": WAIT_SECONDS},
     "time limit for the acks, in seconds",
     must_be=f"a number of seconds, up to {MAX_WAIT_SECONDS:g}, for example timeout=1",
 )

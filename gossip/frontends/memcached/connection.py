@@ -4,6 +4,7 @@ Invariants:
 
 - `noreply`: a command with `noreply` gets no reply, not even an error. A plain write, an increment or a delete then
   does not wait for acks, and is not atomic.
+- Quiet: a meta command with `q` waits for acks as any other, although its reply is empty. So `mn` follows the acks.
 - One winner: if MEMCACHED_WAIT is `all` or `majority`, a conditional write runs as an atomic command, also with
   `noreply`. Otherwise it could overwrite the value of a client that was told STORED.
 - Streaming: a long reply is sent in portions, each of which ends between two values, as the client reads them.
@@ -36,7 +37,7 @@ from gossip.keyspace.pending import Pending
 from gossip.net.blocking import about_to_block
 from gossip.net.limits import COALESCE_BYTES
 from gossip.observability.metrics import OTHER_METHOD
-from gossip.store.errors import StoreDraining, StoreFull, WriteRefused
+from gossip.store.errors import StoreFull, WriteRefused
 
 type _Result = Reply | Iterator[bytes]
 """A handler's reply, or the lines of a reply that is streamed."""
@@ -79,7 +80,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         if isinstance(command, CommandError):
             raise CommandError(command.reply)
         assert line.spec, "a line that was validated has a known command"
-        call.keys, call.wants_acks = command.keys, not (line.is_noreply or command.is_quiet)
+        call.keys = command.keys
         if value is None:
             self._refuse_oversized(line.spec, command)
         if self._memory.total > self._memory.tight_bytes:
@@ -112,7 +113,8 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         run, effect = partial(self._call_on, spec, command, value), self._effect(spec, command)
         if effect is IN_PLACE and len(command.keys) > 1:
             return self._read_batch(command, effect)
-        traits = _TRAITS[command.name == b"gats" or b"c" in command.options, not self._call.wants_acks]
+        is_quiet = command.is_quiet or not self._call.has_reply
+        traits = _TRAITS[command.name == b"gats" or b"c" in command.options, is_quiet]
         if effect is IN_PLACE:
             expiry = self._items.expires_at(command.numeric_options.get(b"T", command.exptime))
             traits = traits._replace(new_expiries=dict.fromkeys(command.keys, expiry))
@@ -228,7 +230,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")
         elif isinstance(error, AtomicFailed):
             self._port.report_atomic_failure(self._call.label, reply.decode())
-        elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, (StoreDraining, NotBootstrapped)):
+        elif reply.startswith((b"SERVER_ERROR", NOT_UTF8)) and not isinstance(error, NotBootstrapped):
             self._port.report_refusal(self._call.label, reply.decode())
         return (reply, b"\r\n")
 

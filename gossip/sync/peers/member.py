@@ -26,7 +26,7 @@ MIN_WEIGHT = 1 / 16
 
 SUSPICION_TIMEOUT_SECONDS = {State.SUSPECT: 4.0, State.REJECTED: 1.0, State.UNREACHABLE: 1.0}
 """By state: how long requests to a peer must keep failing before writes stop waiting for it. One failure is not enough,
-because it may be a lost packet. The first request to a peer that hangs takes up to another second to fail."""
+because it may be a lost packet. The first request to a peer that hangs takes another `SILENCE_SECONDS` to fail."""
 
 
 class Member(NamedTuple):

@@ -1,7 +1,7 @@
 """The one place that decides whether a failed request shows that a peer is silent.
 
 Atomic commands go on without a peer as soon as a failure is recorded for it. `docs/reference/guarantees.md`
-promises one server while all pods answer within a second. So no shorter timeout counts against a healthy peer,
+promises one server while all pods answer within `SILENCE_SECONDS`. So no shorter timeout counts against a healthy peer,
 for any request.
 """
 
@@ -9,9 +9,12 @@ from gossip.clock import MonotonicSeconds
 from gossip.sync.peers.member import Member
 from gossip.sync.wire.messages import PeerFault
 
-SILENCE_SECONDS = 1.0
+SILENCE_SECONDS = 0.75
 """Seconds that a peer has for each step of a small request: to accept the connection, for the TLS handshake, and to
-answer. A peer notices its own pauses of nearly this length (`gossip.sync.pauses`)."""
+answer. A peer notices its own pauses of nearly this length (`gossip.sync.pauses`).
+
+A hung peer delays a client's command by this time. Rails and dalli give up after 1 s, and then send the command again,
+so the reply must come before that."""
 
 
 def is_evidence(fault: PeerFault, peer: Member, began: MonotonicSeconds, now: MonotonicSeconds) -> bool:

@@ -49,7 +49,7 @@ def writer_and_paused_node() -> Iterator[tuple[RunningNode, Client, RunningNode,
 
 def test_node_that_atomic_commands_have_just_begun_to_skip_catches_up() -> None:
     with writer_and_paused_node() as (_, at_writer, paused, at_paused):
-        assert at_writer.ask("GETSET", "count", 10) == b"1"  # waits a second for the paused node
+        assert at_writer.ask("GETSET", "count", 10) == b"1"  # waits for the paused node
         assert at_writer.ask("GETSET", "count", 20) == b"10"
         at_paused.send([("GET", "count"), ("INCR", "count")])
         paused.process.send_signal(signal.SIGCONT)

@@ -76,8 +76,8 @@ class Confirmed(NamedTuple):
 
     @property
     def is_slow(self) -> bool:
-        """Whether the write ran into the 1 s timeout for a peer's ack. A normal write takes a few milliseconds."""
-        return self.seconds > 0.9
+        """Whether the write ran into the 0.75 s timeout for a peer's ack. A normal write takes a few milliseconds."""
+        return self.seconds > 0.7
 
 
 class HostNode(RunningNode):

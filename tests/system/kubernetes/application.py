@@ -27,7 +27,7 @@ SELECTOR = f"app.kubernetes.io/name={NAME}"
 Document = dict[str, Any]
 
 STALLS = 500
-"""One request in so many may take a second, because the cores are busy. Waiting for a peer affects far more."""
+"""One request in so many may be slow, because the cores are busy. Waiting for a peer affects far more."""
 
 wait_until = partial(poll, pause=1)
 """Each look starts `kubectl`, and often a program in a pod. Without pauses, that would keep a core busy."""
@@ -94,8 +94,8 @@ class Note(NamedTuple):
 
     @property
     def is_slow(self) -> bool:
-        """Whether it may have waited for a peer that doesn't answer, which takes 1 s."""
-        return self.milliseconds >= 1000
+        """Whether it may have waited for a peer that doesn't answer, which takes 0.75 s."""
+        return self.milliseconds >= 750
 
 
 def kubectl(*arguments: str, text: str = "", seconds: float = 120) -> str:

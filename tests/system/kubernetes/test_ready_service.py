@@ -30,7 +30,7 @@ def wait_for_ready_list(application, install):
 
 
 def wait_until_silent_peers_are_noticed(application, pods):
-    """Waits until each pod has made a whole write. Until then, a lock waits a second for a newly silent peer, and fails
+    """Waits until each pod has made a whole write. Until then, a lock waits 0.75 s for a newly silent peer, and fails
     if the other peer turns silent meanwhile ("Atomic commands" in Guarantees)."""
     before = {pod: application.writes(pod) for pod in pods}
     wait_until(lambda: all(application.writes(pod) >= before[pod] + 2 for pod in pods), 60, "two writes in each pod")

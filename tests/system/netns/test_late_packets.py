@@ -1,4 +1,4 @@
-"""Histories stay linearizable while the packets of one pod are late by less than a second, also on idle links."""
+"""Histories stay linearizable while the packets of one pod are late by less than 0.75 s, also on idle links."""
 
 import itertools
 import time
@@ -66,7 +66,7 @@ def test_histories_are_linearizable_with_a_secret_and_with_tls(tmp_path: Path, i
         "secret": {"PEER_SECRET_FILE": str(tmp_path / "secret")},
         "tls": {"PEER_TLS_CERT": cert, "PEER_TLS_KEY": key, "PEER_TLS_CA": authority.path("ca.crt")},
     }
-    delays = (0.7, 0.45, 0.2, 0.1, 0.6) * 4 if is_full_run else (0.7, 0.45, 0.1)
+    delays = (0.5, 0.35, 0.15, 0.1, 0.45) * 4 if is_full_run else (0.5, 0.35, 0.1)
     histories: dict[int, History] = {}
     # A plain write would keep its client waiting for the late pod, so the idle links get only atomic commands.
     idle_seeds, other_seeds = seeds_of("locks"), seeds_of(*WORKLOADS.keys() - {"locks"})
@@ -79,7 +79,7 @@ def test_histories_are_linearizable_with_a_secret_and_with_tls(tmp_path: Path, i
             pods.await_cluster()
         for late_seconds, pods in itertools.product(delays, clusters):
             time.sleep(max(0.0, pods.idle_since + IDLE_SECONDS + 0.2 - time.monotonic()))
-            for seed, seconds in (next(idle_seeds), late_seconds), (next(other_seeds), 0.8 - late_seconds):
+            for seed, seconds in (next(idle_seeds), late_seconds), (next(other_seeds), 0.6 - late_seconds):
                 histories[seed] = pods.record_late(seed, seconds)
         assert_all_pass(histories, check)
         for node in itertools.chain(*(pods.nodes for pods in clusters)):

@@ -15,7 +15,7 @@ from tests.unit.frontends.memcached.serving import Memcached
 from tests.unit.frontends.redis.serving import Redis
 
 OK, MISSING, INVALID, FULL, NO_MAJORITY = "ok", "missing", "invalid key", "full", "no majority"
-LOADING = "not bootstrapped"
+LOADING, CLOSED = "not bootstrapped", "connection closed"
 """The outcomes of a write, independent of the protocol. Each client translates its replies to one of them."""
 
 
@@ -85,8 +85,8 @@ class RedisClient:
     def _write(self, *args: bytes | str | int) -> str:
         reply = self._run(*args)
         codes = {"0": MISSING, "-UNSUPPORTED": INVALID, "-OOM": FULL, "-NOREPLICAS": NO_MAJORITY, "+OK": OK}
-        codes |= {"-EXECABORT": INVALID, "-LOADING": LOADING}
-        return OK if isinstance(reply, int) and reply else codes[str(reply).split()[0]]
+        codes |= {"-EXECABORT": INVALID, "-LOADING": LOADING, "": CLOSED}
+        return OK if isinstance(reply, int) and reply else codes[str(reply).partition(" ")[0]]
 
     def get(self, key: bytes) -> bytes | None:
         return self._ask("GET", key)
@@ -149,6 +149,8 @@ class MemcachedClient:
             b"SERVER_ERROR too few pods": NO_MAJORITY,
             b"SERVER_ERROR this pod can't reach a majority": NO_MAJORITY,
         }
+        if not reply:
+            return CLOSED
         if reply.endswith(b"; try again later"):
             return LOADING
         return next(outcome for start, outcome in starts.items() if reply.startswith(start))

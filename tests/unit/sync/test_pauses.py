@@ -37,26 +37,26 @@ def test_running_time_stands_still_during_a_pause_even_before_it_is_reported() -
     before_report = process.detector.running_time()
     process.check_after(0)
     process.check_after(0.5)
-    assert (before_report, process.detector.running_time()) == pytest.approx((1001.3, 1001.8))
+    assert (before_report, process.detector.running_time()) == pytest.approx((1001.1, 1001.6))
 
 
 def test_slow_event_loop_without_the_heartbeat_thread_is_no_pause() -> None:
     process = Process()
-    for seconds in (0.125, 0.5, 0.75, 0.125) * 10:
+    for seconds in (0.125, 0.5, 0.5625, 0.125) * 10:
         process.check_after(seconds)
     assert process.pauses == []
 
 
 def test_pause_is_reported_before_peers_stop_waiting_for_acks() -> None:
     process = Process()
-    process.check_after(0.875)
-    assert process.pauses == [0.875]
+    process.check_after(0.625)
+    assert process.pauses == [0.625]
 
 
 def test_idle_node_that_a_cpu_limit_throttles_is_not_paused() -> None:
     process = Process()
     for _ in range(10):
-        process.check_after(0.09)  # a request, too soon after a heartbeat to be recorded
+        process.check_after(0.07)  # a request, too soon after a heartbeat to be recorded
         process.check_after(HEARTBEAT_SECONDS + 0.1)
     assert process.pauses == []
 

@@ -114,6 +114,7 @@ _DAMAGED = f"WRONGTYPE the key holds a damaged {ANY_COLLECTION}; delete it"
 REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     CommandError: detached,
     StoreFull: lambda _: CommandError(_FULL, 507, is_reported=True),
+    # Only for a command within a transaction or script that has run. Otherwise the connection closes.
     StoreDraining: lambda _: CommandError("LOADING this node is stopping; try again at another one", 503),
     NotBootstrapped: lambda error: CommandError(f"LOADING {error}", 503),
     # No failed atomic command gets the code ERR, which phpredis would turn into `false`. Some clients resend a command

@@ -234,7 +234,7 @@ def test_write_that_waits_reports_how_many_peers_have_it() -> None:
     assert api.put("/map?k=a&wait=2") == Response(201, headers=(("ETag", ETAG), confirmed))
     assert api.delete("/map?k=a&k=b&wait=2&timeout=0.5") == Response(204, headers=(confirmed,))
     assert api.post("/map?wait=majority&timeout=30", {"x": {"value": ""}}).status == 200
-    assert api.waits == [([b"a"], "2", 1.0), ([b"a", b"b"], "2", 0.5), ([b"x"], "majority", 30.0)]
+    assert api.waits == [([b"a"], "2", 0.75), ([b"a", b"b"], "2", 0.5), ([b"x"], "majority", 30.0)]
 
 
 @pytest.mark.parametrize(

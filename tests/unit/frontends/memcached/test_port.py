@@ -31,7 +31,7 @@ def test_writes_wait_for_as_many_peers_as_the_setting_says() -> None:
     with api.serving("memcached") as (server,):
         assert ask(server, b"set a 0 0 1\r\n1\r\n") == b"STORED\r\n"
     ((keys, wanted, seconds),) = api.waits
-    assert (keys[0], wanted, seconds) == (b"a", "majority", 1.0)
+    assert (keys[0], wanted, seconds) == (b"a", "majority", 0.75)
     assert api.services.faults.counts == {}
 
 

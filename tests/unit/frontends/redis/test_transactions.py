@@ -53,7 +53,7 @@ def test_node_that_stops_lets_a_transaction_finish(monkeypatch: pytest.MonkeyPat
         may_end.set()
         stopping.result()
         assert running.result().endswith(b"*3\r\n+OK\r\n:0\r\n+OK\r\n")
-        assert redis.talk(encode("SET", "c", "1")).startswith(b"-LOADING ")
+        assert redis.talk(encode("SET", "c", "1")) == b""
 
 
 def test_transaction_in_a_full_map_runs_whole_or_not_at_all() -> None:
