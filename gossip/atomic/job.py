@@ -19,7 +19,7 @@ MAX_UNANSWERED_BYTES = 2 * 2**20
 
 @dataclass(eq=False, slots=True, kw_only=True)
 class Job:
-    """One atomic command. While it is submitted, its client changes only `on_done` and `is_answered`."""
+    """One atomic command. While it is submitted, its client changes only `on_done` and the last two fields."""
 
     keys: set[bytes]
     """The keys to reserve. The scheduler adds each further key that the command turns out to use."""
@@ -88,6 +88,8 @@ class Job:
     """Bytes of the values that this job and the jobs before it in the pipeline have used."""
     is_answered: bool = False
     """Whether the client has taken the outcome, or has gone. Only the client's thread sets this."""
+    is_withdrawn: bool = False
+    """Whether the client has given up waiting, so that the job must neither begin an attempt nor fall back."""
 
     @property
     def needs_majority(self) -> bool:

@@ -122,7 +122,7 @@ class JobQueue:
             return KeysChanging()
         if self._node.store.draining:
             return StoreDraining()
-        return job.failure() if now >= job.deadline else None
+        return job.failure() if now >= job.deadline or job.is_withdrawn else None
 
     def _place(self, job: Job, previous: Job | None, forming: _Forming, now: MonotonicSeconds) -> bool:
         """Puts a job into the group of `previous` or of its keys, or else any. Returns False if the job must wait."""

@@ -170,6 +170,11 @@ class Scheduler:
         if job.waits_for_client:
             self._wake_urgently()
 
+    def withdraw(self, job: Job) -> None:
+        """Makes a job fail instead of waiting for its keys any longer. An attempt that is under way goes on."""
+        job.is_withdrawn = True
+        self._wake_urgently()
+
     def on_release(self, keys: Collection[bytes]) -> None:
         """Notes that a reservation of these keys has ended at this node."""
         if self._queue.awaits(keys):

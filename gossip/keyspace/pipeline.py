@@ -8,6 +8,7 @@ behind a job become jobs, too, and all start together. Invariants:
 - Order: commands take effect, and are answered, in the order in which they have arrived.
 """
 
+import time
 from collections import deque
 from collections.abc import Callable, Collection
 from typing import Any
@@ -17,6 +18,7 @@ from gossip.atomic.scheduler import Scheduler
 from gossip.keyspace.pending import Pending
 from gossip.net.blocking import about_to_block
 from gossip.store.entries.work import Work, is_slow_work
+from gossip.sync.peers.silence import SILENCE_SECONDS
 
 MAX_PIPELINED_JOBS, MAX_UNANSWERED = 100, 500
 """The most jobs in a pipeline; and the most commands, with those that need no job, such as MULTI."""
@@ -121,6 +123,17 @@ class Pipeline:
         if isinstance(outcome, Pending):
             self._scheduler.on_answered(outcome.job)
         self.has_started = bool(self.unanswered)
+
+    def on_client_closed(self) -> None:
+        """Withdraws the commands that still wait for their keys, if the client has given up on them.
+
+        Such a client sends them again, so they would run twice. A client that closes its side right after its command,
+        as `nc` does, or that reads no reply, hasn't given up.
+        """
+        overdue = time.monotonic() - SILENCE_SECONDS
+        for outcome, _ in self.unanswered:
+            if isinstance(outcome, Pending) and outcome.created <= overdue and not outcome.traits.is_quiet:
+                self._scheduler.withdraw(outcome.job)
 
     def close(self) -> None:
         """Forgets all commands, because the connection ends. Those that have started still run."""

@@ -74,6 +74,8 @@ class Waiting:
     def park_for_pipeline(self, answer_oldest: Step) -> None:
         """Starts the pending commands, and resumes the client when one is done. Raises NeedsThread."""
         self.start_pipeline()
+        if self._states.input in AT_EOF:
+            self._pipeline.on_client_closed()
         # The event loop would busy-poll a socket that is not to be read.
         while self._pipeline.unanswered and not (self._flow.may_receive() or self._flow.is_backed_up):
             self.block(answer_oldest)

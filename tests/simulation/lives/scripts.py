@@ -417,7 +417,7 @@ def stale_pod_gets_a_value_back_from_a_stale_new_pod(life):
     life.pass_time(PAST_TOMBSTONES)
     life.begin_sync(current, new)
     life.wait(1)
-    life.expect(_staleness(new).doubt, "the new pod is stale, and goes on waiting for its peer")
+    life.wait_until(lambda: _staleness(new).doubt, "the new pod is stale, and goes on waiting for its peer")
     life.cut_off(life.a)
     life.repair(life.b)
     life.wait_until(lambda: new.sidecar.bootstrap.is_ready, "the new pod has copied the outdated map")

@@ -1,6 +1,6 @@
 """Histories of real servers: three nodes answer as one Redis, apart from racing reads (see `checker.py`).
 
-The nodes promise this only while each answers its peers within a second.
+The nodes promise this only while none of them is silent.
 `tests/system/netns/test_late_packets.py` checks histories with late packets.
 """
 
