@@ -16,8 +16,9 @@ class KindTooLarge(StoreFull):
 
     def __init__(self, key: bytes) -> None:
         super().__init__(
-            "the rest of the map is reserved for other keys, because values like this one can't be evicted and fill "
-            "most of it; write them with a TTL through the Redis port, delete some, or raise MAX_STORE_BYTES"
+            "the map is full for values like this one, which can't be evicted, and the rest is reserved for other "
+            "keys; write them with a TTL at the Redis port, list them in CACHE_PREFIXES, delete some, or raise "
+            "MAX_STORE_BYTES"
         )
         self.key = key
 

@@ -182,10 +182,12 @@ class SmallKinds:
             if added > 0 and (name := client_key(key)):
                 broad = broad_kind(length, expiry and expiry - now, is_fixed=True)
                 narrow, size = narrow_kind(name, broad), max(added, kinds.min_value_bytes)
-                growth.update({broad: size, narrow: size, _ALL: size})
+                growth.update({broad: size, narrow: size, _ALL: added})
                 written[broad, narrow] = name
         if not written or not (reserve := max_bytes * self.reserve):
             return
+        if self._capacity.unevictable_fill(more_bytes=growth[_ALL]) > 1:
+            return  # `Capacity` refuses these writes whatever their kinds
         free = max_bytes * self.unclaimed - growth[_ALL]
         narrow_free = free - (1 - NARROW_PART_OF_RESERVE) * reserve
         for (broad, narrow), key in written.items():

@@ -23,8 +23,13 @@ def write(api, prefix, count):
         return {*pod.redis.pipeline([("SETEX", f"{prefix}{n}", 600, bytes(970)) for n in range(count)])}
 
 
+def old_node():
+    """Returns a node that keeps no small kind, so that all values with a TTL need protection."""
+    return Api(node_id=9, eviction_policy="allkeys-lru")
+
+
 def after_rollout(old_values, limits=None, **environ):
-    old = Api(node_id=9)
+    old = old_node()
     write(old, "old/", old_values)
     return Nodes(limits=limits, **SETTING | environ).copy(old)
 
@@ -135,7 +140,7 @@ def test_old_cache_is_not_protected_once_eviction_has_shrunk_it():
 
 @pytest.mark.parametrize("end", ["deleted", "evicted"])
 def test_sessions_are_protected_once_the_old_cache_has_gone(end):
-    old = Api(node_id=9)
+    old = old_node()
     write(old, "old/", 90)
     write(old, "session/", 9)
     nodes = Nodes(limits=StoreLimits(store_bytes=100_000), **SETTING).copy(old)
@@ -151,7 +156,7 @@ def test_sessions_are_protected_once_the_old_cache_has_gone(end):
 
 
 def test_sessions_beside_a_full_cache_that_keeps_its_prefix_are_protected():
-    old = Api(node_id=9)
+    old = old_node()
     write(old, "other/", 70)
     write(old, "session/", 29)
     nodes = Nodes(limits=StoreLimits(store_bytes=100_000), **SETTING).copy(old)

@@ -16,7 +16,7 @@ from tests.unit.keyspace.pods import SETTINGS, WITH_TTL, Pod, evictable, written
 LIMITS = StoreLimits(store_bytes=100_000)
 """Room for about 100 values of `VALUE`."""
 VALUE = "v" * 975
-RESERVED = Like("-OOM the rest of the map is reserved ... TTL ... MAX_STORE_BYTES")
+RESERVED = Like("-OOM the map is full for values like this one ... reserved ... TTL ... MAX_STORE_BYTES")
 
 
 def new_pod(size=1, wait="all", **options):
@@ -210,7 +210,7 @@ def test_cache_without_ttls_is_refused_before_it_costs_a_session(cache, size):
         write(pod, "{:032x}", 3, "EX", 1200)
         pages, refusal = fill(pod, cache)
         assert 61 <= pages <= 65
-        assert "the rest of the map is reserved" in refusal
+        assert "the rest is reserved" in refusal
         assert write(pod, "login:{}", 2) == 2
         assert write(pod, "sess:{}", 24, "EX", 1200) == 24
         pod.run("INCR @; EXPIRE @ 60; SET lock 1 NX EX 60; HSET cart f v; PUT /map?k=flags/new 1", "limit")
