@@ -9,21 +9,26 @@ A value is in one of three groups:
 A value has two kinds. Its *broad kind* is all values with a similar TTL and size. Its *narrow kind* is those among them
 whose keys begin with the same word. Fixed values have kinds of their own.
 
+A narrow kind's *demand* is what it would take if nothing were evicted. Twenty kinds of cached values each take a
+twentieth of a full map, as the sessions may. Only their demand tells them apart.
+
 Invariants:
 
 - Sampled: counting each change would cost a write a tenth of its CPU. So a value is counted with a probability that
   grows with its size, and stands for the values that are not. A kind of 10 % of the map is then off by about 0.5 %.
 - Symmetric: an entry's kinds and weight follow from its key and from the entry alone, so its removal undoes its count.
-- Bounded: a full map has at most about `SAMPLES_WITHOUT_TTL` counted values, and only their kinds take memory.
+- Bounded: a full map has at most about `SAMPLES_WITHOUT_TTL` counted values, and only their kinds, and the kinds
+  with recent evictions, take memory.
 """
 
+import math
 import re
 from zlib import crc32
 
-from gossip.clock import UnixMicros
+from gossip.clock import MICROS, UnixMicros
 from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.attributes import is_kept
-from gossip.store.entries.entry import INTERNAL, Entry
+from gossip.store.entries.entry import INTERNAL, Entry, entry_size
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.table import Table
 
@@ -36,6 +41,11 @@ so that a few sessions without a TTL already earn a reserve."""
 
 COUNTER_TTL = 2**60
 """Stands for the TTL of a counter that began without one. Its entries have no timestamp from which to measure it."""
+
+_MAX_EVICTED_MICROS, _MAX_EVICTED_SHARE = 86_400 * MICROS, 2 * LARGE_SHARE
+"""Evicted values count as demand for about their TTL, but at most for this time, and up to this fraction of the map. So
+sessions are a small kind again within a day after a crawler has left."""
+_FORGETTING_MICROS = 10 * MICROS
 
 _TTL_UNIT_MICROS = 910_000
 """TTLs are similar between two powers of two of this unit. No round TTL, such as 60 s, lies near such a boundary."""
@@ -66,8 +76,13 @@ def narrow_kind(key: bytes, broad: Kind) -> Kind:
     return broad + 1 + (crc32(word[0]) % _WORDS if word else _WORDS)
 
 
+def is_narrow(kind: Kind) -> bool:
+    """Returns whether a kind is a narrow one."""
+    return kind % (2 * _WORDS) > 0
+
+
 def ttl_of(key: bytes, entry: Entry, expiry: UnixMicros) -> int:
-    """Returns the `ttl_micros` of a stored value with this expiry."""
+    """Returns the `ttl_micros` of a stored value with this expiry. A renewal lengthens it, as the timestamp stays."""
     if not expiry:
         return 0
     return COUNTER_TTL if key[0] == INTERNAL or may_be_anchor(entry) else expiry - entry.stamp
@@ -84,9 +99,14 @@ class Kinds:
         self.min_value_bytes = table.max_bytes // table.max_entries
         self._sample_bytes = [max(1, table.max_bytes // samples) for samples in (SAMPLES_WITHOUT_TTL, SAMPLES)]
         self.sizes: dict[Kind, int] = {}
-        """The estimated size of each broad and narrow kind."""
+        """The estimated size of each narrow kind, and of each broad kind of fixed values."""
         self.kept_sizes: dict[Kind, int] = {}
-        """The estimated size of the kept values of each narrow kind, without shards, which follow their counter."""
+        """The estimated size of the kept values of each kind, without shards, which follow their counter."""
+        self._evicted: dict[Kind, tuple[float, int]] = {}
+        """For each narrow kind, the size of its evicted values, and the microseconds in which that decays."""
+        self._clock = table.clock
+        self._max_evicted_bytes = _MAX_EVICTED_SHARE * table.max_bytes
+        self._forgotten_at = table.clock.monotonic()
         self.small_fixed_bytes = 0
         """The estimated size of the fixed values whose narrow kind is not large."""
         self.version = 0
@@ -94,27 +114,56 @@ class Kinds:
         self.kept_bytes = self.kept_entries = 0
         """The exact bytes and number of the entries of kept values."""
 
+    def demand(self, narrow: Kind) -> float:
+        """Returns the estimated size of a narrow kind, with the values that it would have if none had been evicted."""
+        evicted = self._evicted.get(narrow)
+        return self.sizes.get(narrow, 0) + (evicted[0] if evicted else 0)
+
     def count(self, key: bytes, entry: Entry, expiry: UnixMicros, used: UnixMicros, sign: int) -> None:
         """Adds a stored value with this expiry and last use to its kinds, or with the `sign` -1 removes it."""
-        length = len(entry.value or b"")
-        size = len(key) + length + len(entry.attributes)
+        size = len(key) + len(entry.value or b"") + len(entry.attributes)
         if is_kept_value := expiry and not used and is_kept(entry.attributes):
             self.kept_bytes += sign * size
             self.kept_entries += sign
-        sample_bytes = self._sample_bytes[expiry > 0]
-        draw = crc32(key) % sample_bytes
+        # `_weight` is inlined here as far as most values get, because each write runs this twice at each node.
+        draw = crc32(key) % self._sample_bytes[expiry > 0]
         if (draw >= size and draw >= self.min_value_bytes) or not (name := client_key(key)):
             return
         self.version += 1
-        weight, is_fixed = sign * max(size, self.min_value_bytes, sample_bytes), not (used or is_kept_value)
-        broad = broad_kind(length, ttl_of(key, entry, expiry), is_fixed)
+        weight, is_fixed = sign * self._weight(key, size, expiry), not (used or is_kept_value)
+        broad = broad_kind(len(entry.value or b""), ttl_of(key, entry, expiry), is_fixed)
         narrow = narrow_kind(name, broad)
-        _add(self.sizes, broad, weight)
         total = _add(self.sizes, narrow, weight)
-        if is_kept_value and key[0] != INTERNAL:
-            _add(self.kept_sizes, narrow, weight)
-        elif is_fixed:
+        if is_fixed:
+            _add(self.sizes, broad, weight)
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)
+        elif is_kept_value and key[0] != INTERNAL:
+            _add(self.kept_sizes, broad, weight)
+            _add(self.kept_sizes, narrow, weight)
+
+    def _weight(self, key: bytes, size: int, expiry: UnixMicros) -> int:
+        """Returns the bytes for which a value of this size stands; 0 if it is not counted."""
+        size, sample_bytes = max(size, self.min_value_bytes), self._sample_bytes[expiry > 0]
+        return max(size, sample_bytes) if crc32(key) % sample_bytes < size else 0
+
+    def on_eviction(self, key: bytes, entry: Entry) -> None:
+        """Adds a client's value that is about to be evicted to the demand of its kind."""
+        if (weight := self._weight(key, entry_size(key, entry), expiry=1)) and (expiry := entry.expires_at):
+            narrow = narrow_kind(key, broad_kind(len(entry.value or b""), ttl_of(key, entry, expiry)))
+            size, _ = self._evicted.get(narrow, (0, 0))
+            micros = min(max(1, expiry - self._clock.wall()), _MAX_EVICTED_MICROS)
+            self._evicted[narrow] = min(size + weight, self._max_evicted_bytes), micros
+
+    def forget_evictions(self) -> None:
+        """Lets the evicted values that would have expired by now leave the demand. Call this each second."""
+        now = self._clock.monotonic()
+        if (elapsed := now - self._forgotten_at) >= _FORGETTING_MICROS:
+            self._forgotten_at = now
+            self._evicted = {
+                narrow: (left, micros)
+                for narrow, (size, micros) in self._evicted.items()
+                if (left := size * math.exp(-elapsed / micros)) > self._sample_bytes[True] / 2
+            }
 
     def _if_small(self, size: int) -> int:
         return size if size <= self.large_bytes else 0

@@ -2,7 +2,7 @@
 
 It needs no names of keys, and has three parts:
 
-1. A Redis client's value with a TTL is *kept* if one of its kinds is small when it is written. Kept values share the
+1. A Redis client's value with a TTL is *kept* if its narrow kind is small when it is written. Kept values share the
    *pool*, a part of the room that the cache would otherwise have.
 2. Each kind begins small, so a cache's first values are kept, too. When their kind has *outgrown* them, they become
    cache entries (`gossip.keyspace.conversion`).
@@ -11,7 +11,7 @@ It needs no names of keys, and has three parts:
 
 A kind may take no more of the pool or of the reserve than it leaves free, like a port of a switch with a shared buffer
 (Choudhury and Hahne, dynamic thresholds). So greedy kinds never use them up. A cache whose keys have countless first
-words is countless narrow kinds, so a narrow kind alone earns only a part of the pool or of the reserve.
+words is countless narrow kinds, so those of one broad kind also count together.
 
 Invariants:
 
@@ -19,7 +19,7 @@ Invariants:
   nodes of 0.16 don't evict a kept value either.
 - Kept stays kept: a write or a renewal leaves a kept value kept, unless it grows beyond the pool.
 - Sessions keep their room: a key that is named like a session is spared (`sparing.py`) instead of kept, and the pool
-  lies outside the sessions' room.
+  shrinks ahead of the sessions as they grow.
 - No lock: the sizes are estimates anyway, and other nodes write meanwhile.
 """
 
@@ -33,7 +33,7 @@ from gossip.store.entries.entry import Entry
 from gossip.store.errors import KindTooLarge
 from gossip.store.keys.sessions import is_session_key
 from gossip.store.retention.capacity import Capacity, Writes
-from gossip.store.retention.kinds import Kind, Kinds, broad_kind, narrow_kind, ttl_of
+from gossip.store.retention.kinds import COUNTER_TTL, Kind, Kinds, broad_kind, is_narrow, narrow_kind, ttl_of
 from gossip.store.retention.lru_index import LruIndex
 from gossip.store.retention.sparing import session_allowance
 from gossip.store.table import Table
@@ -44,20 +44,23 @@ MAX_POOL_SHARE = 3 / 8
 POOL_PART_OF_CACHE = 3 / 4
 """The fraction of the cache's room that kept values may take."""
 
-NARROW_PART_OF_POOL, NARROW_PART_OF_RESERVE = 2 / 3, 1 / 2
-"""The fractions of the pool and of the reserve that a value may use if only its narrow kind is small."""
+MIN_RELEASED_SHARE = 1 / 64
+"""The fraction of the map from which outgrown values are worth a scan."""
 
 MAX_RESERVE_SHARE = 1 / 8
+
+NARROW_PART_OF_RESERVE = 1 / 2
+"""The fraction of the reserve that a value may use if only its narrow kind is small."""
 
 type Unstored = Counter[Kind]
 """The bytes that a script or an import has decided to keep but not stored yet: by kind, and in all under `_ALL`."""
 _ALL: Kind = 0
 
 
-def pool_share(fixed_share: float, has_sessions: bool) -> float:
-    """Returns the fraction of the map that kept values may take, beside this fraction of fixed values."""
-    session_share = session_allowance(fixed_share) if has_sessions else 0
-    return min(MAX_POOL_SHARE, POOL_PART_OF_CACHE * (1 - fixed_share - session_share))
+def pool_share(fixed_share: float, session_share: float) -> float:
+    """Returns the fraction of the map that kept values may take, beside these shares of fixed values and sessions."""
+    session_room = min(2 * session_share, session_allowance(fixed_share))
+    return min(MAX_POOL_SHARE, POOL_PART_OF_CACHE * (1 - fixed_share - session_room))
 
 
 def reserve_share(other_share: float) -> float:
@@ -78,12 +81,10 @@ class SmallKinds:
         self._lru = lru
         self._capacity = capacity
         self.is_enabled = is_enabled
-        self._measured_version = -1
-        """The `Kinds.version` at which the next two figures were measured. That is too slow for each write."""
-        self._free_bytes = 0.0
-        """The free part of the pool."""
-        self._broad_only_bytes = 0.0
-        """The part of the pool that only small broad kinds may use."""
+        self._measured_pool = -1, 0.0
+        """A `Kinds.version`, and the free bytes of the pool then. Measuring them for each write would be too slow."""
+        self._unreleased_bytes = 0
+        """The bytes of outgrown values that the last release has left, or fewer if they have shrunk since."""
 
     # Keeping
 
@@ -91,51 +92,81 @@ class SmallKinds:
         """Returns whether to keep a Redis client's new value of `length` bytes. If so, adds it to `unstored`."""
         if is_session_key(key):
             return False
-        kinds, size, broad = self._kinds, len(key) + length, broad_kind(length, ttl_micros)
-        if self._measured_version != kinds.version:
-            self._measure_pool()
-        free, broad_size = self._free_bytes, kinds.sizes.get(broad, 0) + size
+        kinds, broad = self._kinds, broad_kind(length, ttl_micros)
+        narrow = narrow_kind(key, broad)
+        demand = kinds.demand(narrow) + len(key) + length
         if unstored:
-            free, broad_size = free - unstored[_ALL], broad_size + unstored[broad]
-        if broad_size > kinds.large_bytes or broad_size > free:
-            narrow = narrow_kind(key, broad)
-            narrow_size = kinds.sizes.get(narrow, 0) + size + (unstored[narrow] if unstored else 0)
-            is_large = narrow_size > kinds.large_bytes or narrow_size > free - self._broad_only_bytes
-            if is_large and not self._stays_kept(key, length, free):
-                return False
+            demand += unstored[narrow]
+        is_small = demand <= kinds.large_bytes and demand <= self._room(broad, narrow, unstored)
+        if not (is_small or self._stays_kept(key, length, unstored)):
+            return False
         if unstored is not None:
-            unstored.update(dict.fromkeys((broad, narrow_kind(key, broad), _ALL), max(size, kinds.min_value_bytes)))
+            unstored.update(dict.fromkeys((broad, narrow, _ALL), max(len(key) + length, kinds.min_value_bytes)))
         return True
 
-    def _stays_kept(self, key: bytes, length: int, free_bytes: float) -> bool:
+    def _room(self, broad: Kind, narrow: Kind, unstored: Unstored | None) -> float:
+        """Returns the demand up to which a narrow kind is small: the free pool, less the rest of its broad kind."""
+        kept = self._kinds.kept_sizes
+        siblings = kept.get(broad, 0) - kept.get(narrow, 0)
+        if unstored:
+            siblings += unstored[broad] - unstored[narrow]
+        return self._free_bytes(unstored) - siblings
+
+    def _stays_kept(self, key: bytes, length: int, unstored: Unstored | None) -> bool:
         old = self._table.find(key)
         if old is None or old.value is None or not is_kept(old.attributes):
             return False
-        return length - len(old.value) <= max(0.0, free_bytes)
+        return length - len(old.value) <= max(0.0, self._free_bytes(unstored))
 
-    def _measure_pool(self) -> None:
-        self._measured_version = self._kinds.version
-        pool = pool_share(self._capacity.fixed_fill(), has_sessions=self._lru.sessions.count > 0)
-        self._free_bytes = (pool - self._capacity.kept_fill()) * self._table.max_bytes
-        self._broad_only_bytes = (1 - NARROW_PART_OF_POOL) * pool * self._table.max_bytes
+    def _free_bytes(self, unstored: Unstored | None = None) -> float:
+        """Returns the free part of the pool. It is negative if the pool has shrunk below the kept values."""
+        version, free = self._measured_pool
+        if version != self._kinds.version:
+            version, capacity = self._kinds.version, self._capacity
+            pool = pool_share(capacity.fixed_fill(), capacity.share_of(self._lru.sessions))
+            free = (pool - capacity.kept_fill()) * self._table.max_bytes
+            self._measured_pool = version, free
+        return free - unstored[_ALL] if unstored else free
+
+    # Releasing
+
+    def tick(self) -> None:
+        """Does one second's upkeep. Takes the store's lock."""
+        with self._table.lock:
+            self._kinds.forget_evictions()
+        if self._unreleased_bytes:
+            self._unreleased_bytes = min(self._unreleased_bytes, self._outgrown_bytes())
 
     @property
-    def has_outgrown_values(self) -> bool:
-        """Whether `is_outgrown` holds for some values."""
-        return any(map(self._has_outgrown_its_kept_values, [*self._kinds.kept_sizes]))
+    def needs_release(self) -> bool:
+        """Whether `is_outgrown` probably holds for many values."""
+        return self._outgrown_bytes() - self._unreleased_bytes > MIN_RELEASED_SHARE * self._table.max_bytes
+
+    def on_released(self) -> None:
+        """Notes that all values for which `is_outgrown` held have become cache entries."""
+        self._unreleased_bytes = self._outgrown_bytes()
 
     def is_outgrown(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a key's stored entry is a kept value that should become a cache entry."""
         if not is_kept(entry.attributes):
             return False
-        broad = broad_kind(len(entry.value or b""), ttl_of(key, entry, entry.expires_at))
+        length, ttl_micros = len(entry.value or b""), ttl_of(key, entry, entry.expires_at)
+        broad = broad_kind(length, ttl_micros)
+        # Renewals carry a session through the kinds of all longer TTLs, but it never has that much time left.
+        if ttl_micros != COUNTER_TTL and broad != broad_kind(length, entry.expires_at - self._table.clock.wall()):
+            return False
         return self._has_outgrown_its_kept_values(narrow_kind(key, broad))
 
+    def _outgrown_bytes(self) -> int:
+        kept = self._kinds.kept_sizes.copy()
+        return sum(size for kind, size in kept.items() if is_narrow(kind) and self._has_outgrown_its_kept_values(kind))
+
     def _has_outgrown_its_kept_values(self, narrow: Kind) -> bool:
-        # Sessions that have only just become a large kind stay kept. And a large kind gains no kept values, so this
-        # happens only once.
-        kinds = self._kinds
-        return kinds.sizes.get(narrow, 0) > max(kinds.large_bytes, 2 * kinds.kept_sizes.get(narrow, 0))
+        # Sessions that have only just become a large kind stay kept. And a kind is released only while it would gain no
+        # new kept values, so that its values don't change back and forth.
+        demand = self._kinds.demand(narrow)
+        gains_none = demand > self._kinds.large_bytes or self._free_bytes() < 0
+        return gains_none and demand > 2 * self._kinds.kept_sizes.get(narrow, 0)
 
     # The reserve
 

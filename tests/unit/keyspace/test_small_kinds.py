@@ -163,7 +163,7 @@ def test_first_values_of_a_cache_become_evictable_when_it_has_outgrown_them(page
         entries = [node.store.get(b"page:%d" % n) for n in range(pages)]
         assert {entry.expires_at for entry in entries} == {pod.api.wall() + 3600 * MICROS}
         assert (node.store.key_count, node.store.key_count - node.store.cache.count) == (pages + 3, kept_pages + 3)
-        assert not node.store.small_kinds.has_outgrown_values
+        assert not node.store.small_kinds.needs_release
 
 
 @pytest.mark.slow
