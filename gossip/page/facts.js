@@ -24,8 +24,12 @@ const FACTS = {
       ? ['Cache prefixes', stats.get('cachePrefixes').replaceAll(',', ', ')]
       : ['Eviction policy', stats.get('evictionPolicy')],
     ...(Number(stats.get('sessionFill')) ? [['Sessions', `${percent(Number(stats.get('sessionFill')))} of their room`]] : []),
+    ...(Number(stats.get('keptFill')) ? [['Small kinds, kept', `${percent(Number(stats.get('keptFill')))} of the map`]] : []),
     ['LRU evictions', count(Number(stats.get('nEvictions')))],
+    ['Sessions evicted', count(Number(stats.get('nSessionEvictions')))],
+    ...prefixRow('Evicted within an hour', stats.get('evictedPrefixes')),
     problemRow('Writes refused, map full', stats, 'refusedWrites'),
+    ...prefixRow('Refused within an hour', stats.get('refusedPrefixes')),
   ],
   'command-facts': (stats) => [
     ['Hit rate', formatHitRate(Number(stats.get('nCacheHits')), Number(stats.get('nCacheMisses')))],
@@ -58,6 +62,13 @@ function problemRow(label, stats, subject) {
   const kinds = problems.slice(0, 3).map(({ kind }) => kind).join(', ') + (problems.length > 3 ? ', …' : '');
   const ago = problems[0].secsAgo ? `${formatDuration(problems[0].secsAgo)} ago` : 'just now';
   return [label, `${count(total)} so far (${kinds}; last ${ago})`, problems.some((problem) => problem.current)];
+}
+
+/** Returns the row for a statistic that counts keys by their prefix, or no row if it is empty. */
+function prefixRow(label, stat) {
+  const where = (prefix) => (prefix === null ? 'others' : prefix ? `under “${prefix}”` : 'without a prefix');
+  const counts = JSON.parse(stat || '[]').map((each) => `${count(each.count)} ${where(each.prefix)}`);
+  return counts.length ? [[label, `about ${counts.join(', ')}`]] : [];
 }
 
 /** The subject and the remedy of each limit, by its label. The node fills them in from `near_limit.py`. */

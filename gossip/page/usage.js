@@ -53,7 +53,8 @@ function showOutdated(isOutdated) {
 function showUsage(usage) {
   const when = `${time(nodeTime())} UTC`;
   const summary = usage.keys
-    ? `${bytes(usage.bytes)} in ${pluralize(usage.keys, 'key')}, of which ${unevictableShare(usage)} can't be evicted`
+    ? `${bytes(usage.bytes)} in ${pluralize(usage.keys, 'key')}, of which ${fixedShare(usage)} can't be evicted`
+      + (usage.keptBytes ? ` and ${keptShare(usage)} stays until its TTL ends` : '')
     : 'this node has no keys';
   setText(byId('usage-state'), `At ${when}: ${summary}`);
   byId('usage-tables').hidden = !usage.keys;
@@ -68,7 +69,13 @@ function showUsage(usage) {
     largest[0]?.share >= NEAR_LIMIT ? `the largest had ${percent(largest[0].share)} of it at ${when}; ${advice}` : '');
 }
 
-const unevictableShare = (group) => percent(group.unevictableBytes / group.bytes);
+const fixedShare = (group) => percent((group.unevictableBytes - group.keptBytes) / group.bytes);
+const keptShare = (group) => percent(group.keptBytes / group.bytes);
+
+function unevictableShare(group) {
+  if (!group.keptBytes) return fixedShare(group);
+  return `${group.unevictableBytes > group.keptBytes ? `${fixedShare(group)}, ` : ''}${keptShare(group)} kept`;
+}
 
 /** Returns a table row for a key or a prefix. The empty name stands for the keys without a prefix. */
 function usageRow(name, cells, isProblem = false) {

@@ -196,7 +196,7 @@ class Draft:
         """
         state = self._use(key, condition)
         if self._written_bytes + len(value) - _item_bytes(state) > self._store.limits.store_bytes:
-            raise StoreFull
+            raise StoreFull(key)
         entry = Entry(self.stamp, self._store.node_id, value, attributes)
         self._overwrite(key, state, entry)
         return entry, state.entry is None

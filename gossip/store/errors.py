@@ -10,16 +10,21 @@ class WriteRefused(Exception):
 class StoreFull(WriteRefused):
     """The write would exceed the store's byte or entry limit, even after evicting all cache entries."""
 
+    def __init__(self, key: bytes = b"", message: str = "") -> None:
+        super().__init__(message)
+        self.key = key
+        """One of the refused keys, for the reports; empty if the write has none."""
+
 
 class KindTooLarge(StoreFull):
     """A value that can't be evicted was refused, because its kind must leave the rest of the map to smaller kinds."""
 
     def __init__(self, key: bytes) -> None:
         super().__init__(
+            key,
             "the rest of the map is reserved for other keys, because values like this one can't be evicted and fill "
-            "most of it; write them with a TTL through the Redis port, delete some, or raise MAX_STORE_BYTES"
+            "most of it; write them with a TTL through the Redis port, delete some, or raise MAX_STORE_BYTES",
         )
-        self.key = key
 
 
 class StoreDraining(WriteRefused):

@@ -35,10 +35,6 @@ class Port(NamedTuple):
         self.services.metrics.refused_commands.add(self.protocol, command)
         log.warning("command refused", extra={"protocol": self.protocol, "command": command, "error": reason})
 
-    def count_refused_write(self) -> None:
-        """Counts a write that the full store has refused."""
-        self.services.metrics.refused_writes.add(self.protocol)
-
     def report_atomic_failure(self, command: str, reason: str) -> None:
         """Logs an atomic command that could not reserve its keys or got too few acks. It is counted already."""
         log.warning("atomic command failed", extra={"protocol": self.protocol, "command": command, "error": reason})

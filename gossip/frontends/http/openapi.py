@@ -100,7 +100,7 @@ ERRORS = {
     429: "The rate limit is reached.",
     503: "The node is starting, stopping or overloaded, or it can't reserve the keys of a conditional write.",
     504: "Too few peers have acked a conditional write, or a delete of absent keys, in time. It may or may not last.",
-    507: "The map is full. You can still overwrite values with shorter ones.",
+    507: "The map is full, or its rest is reserved for other keys. You can still overwrite values with shorter ones.",
 }
 _COMMON_ERRORS = (401, 403, 421, 503)
 """The error statuses that every operation can return."""
@@ -414,6 +414,7 @@ def _schemas() -> Spec:
         "keys": _described(COUNT, "number of keys that have a value"),
         "bytes": _described(COUNT, "bytes that these keys count against MAX_STORE_BYTES"),
         "unevictableBytes": _described(COUNT, "part of `bytes` that eviction can't free"),
+        "keptBytes": _described(COUNT, "part of `unevictableBytes` in values with a TTL whose kind is small"),
     }
     usage = {
         **totals,

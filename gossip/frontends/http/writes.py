@@ -106,7 +106,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
 def report_refusal(services: ApiServices, error: WriteRefused) -> HttpError:
     """Returns the HTTP error for a refused request, and counts the refusal if the store is full."""
     if isinstance(error, StoreFull):
-        services.metrics.refused_writes.add("http")
+        services.count_refused_write("http", error)
     return row_for(error, REFUSALS)(services.store, error)
 
 

@@ -222,7 +222,7 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
     @override
     def _refusal(self, error: WriteRefused) -> Reply:
         if isinstance(error, StoreFull):
-            self._port.count_refused_write()
+            self._port.services.count_refused_write(self._port.protocol, error)
         reply = error_reply(error)
         if reply == UNKNOWN and self._call.label == OTHER_METHOD:
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")

@@ -93,7 +93,7 @@ class CommandRunner:
         `label` is the command's name, for the log and the metric.
         """
         if isinstance(error, StoreFull):
-            self._port.count_refused_write()
+            self._port.services.count_refused_write(self._port.protocol, error)
         refusal = error_for(error)
         if refusal.is_reported:
             self._port.report_refusal(label, str(refusal))

@@ -6,6 +6,7 @@ part of a name such as `dark-mode` in `flags/dark-mode`.
 """
 
 import re
+from collections.abc import Iterable
 
 from gossip.store.keys.databases import database_prefix
 
@@ -20,6 +21,8 @@ _PREFIX = re.compile(
     % {b"name": _NAME, b"word": _WORD, b"gap": _SEPARATORS}
 )
 """Matches the first one or two words of a key, each with its separators, if another word follows."""
+_FIRST_WORD = re.compile(rb"(?::[0-9]{1,2}:)?[^A-Za-z0-9]*[A-Za-z0-9]*[^A-Za-z0-9]*")
+_MAX_DESCRIBED = 3
 
 
 def key_prefix(key: bytes) -> bytes:
@@ -30,3 +33,24 @@ def key_prefix(key: bytes) -> bytes:
         return key[:start]
     # In a key with colons, a word that ends in another separator may be the beginning of an ID, as in `sess:Ab-x9`.
     return key[: key.rfind(b":", match.end(1), match.end()) + 1 or match.end()]
+
+
+def first_word_of(prefix: bytes) -> bytes:
+    """Returns a prefix without its second word."""
+    match = _FIRST_WORD.match(prefix, len(database_prefix(prefix)))
+    assert match, "each part of the pattern is optional"
+    return prefix[: match.end()]
+
+
+def describe_prefixes(prefixes: Iterable[str | None]) -> str:
+    """Returns words such as `keys under 'page:' and keys without a prefix`. None stands for other prefixes."""
+    distinct = [*dict.fromkeys(prefixes)]
+    parts = [describe_prefix(prefix) for prefix in distinct[:_MAX_DESCRIBED] if prefix is not None]
+    return " and ".join(parts + [describe_prefix(None)] * (len(parts) < len(distinct)))
+
+
+def describe_prefix(prefix: str | None) -> str:
+    """Returns the words for the keys of a prefix. None stands for other prefixes."""
+    if prefix is None:
+        return "other keys"
+    return f"keys under {prefix!r}" if prefix else "keys without a prefix"

@@ -10,10 +10,13 @@ Invariants:
 """
 
 import heapq
+import math
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from gossip.store.entries.attributes import is_kept
 from gossip.store.entries.entry import Entry, entry_size
 from gossip.store.keys.prefixes import key_prefix
 from gossip.store.store import Store
@@ -37,13 +40,21 @@ class KeyTotals:
     """Bytes that the keys count against the store's limit."""
     unevictable_size: int = 0
     """The part of `size` that LRU eviction can't free."""
+    kept_size: int = 0
+    """The part of `unevictable_size` that kept values take (`gossip.store.retention.kinds`)."""
 
-    def add(self, size: int, is_evictable: bool) -> None:
+    @property
+    def fixed_size(self) -> int:
+        """The part of `unevictable_size` that fixed values take."""
+        return self.unevictable_size - self.kept_size
+
+    def add(self, size: int, is_evictable: bool, is_kept: bool) -> None:
         """Counts one more key."""
         self.keys += 1
         self.size += size
         if not is_evictable:
             self.unevictable_size += size
+            self.kept_size += size * is_kept
 
 
 class LargeKey(NamedTuple):
@@ -62,6 +73,8 @@ class Usage(NamedTuple):
     """The prefixes with the most bytes, the largest first."""
     largest: list[LargeKey]
     """The keys with the largest values, the largest first."""
+    is_complete: bool
+    """Whether the walk has seen all keys."""
 
 
 def measure_usage(store: Store, top: int = 20) -> Usage:
@@ -69,25 +82,34 @@ def measure_usage(store: Store, top: int = 20) -> Usage:
 
     Takes a few seconds per million keys.
     """
+    return next(walk_usage(store, math.inf, top))
+
+
+def walk_usage(store: Store, step_keys: float, top: int = 20) -> Iterator[Usage]:
+    """Walks the store in steps of about `step_keys`, and yields after each step the usage of the keys so far."""
     total, groups, largest = KeyTotals(), dict[bytes, KeyTotals](), list[LargeKey]()
-    cursor = 0
+    cursor, step_end = 0, step_keys
     while True:
         keys, cursor = store.listing.scan(cursor, _BATCH_KEYS)
         for key, entry, size in _measure(store, keys):
             prefix, is_evictable = key_prefix(key), entry.is_evictable
+            is_kept_value = store.small_kinds.is_enabled and is_kept(entry.attributes)
             if prefix not in groups:
                 if len(groups) >= MAX_GROUPS:
                     groups = {group.prefix: group for group in _largest_groups(groups, MAX_GROUPS // 2)}
                 groups[prefix] = KeyTotals(prefix)
-            groups[prefix].add(size, is_evictable)
-            total.add(size, is_evictable)
+            groups[prefix].add(size, is_evictable, is_kept_value)
+            total.add(size, is_evictable, is_kept_value)
             value_bytes = len(entry.value or b"")
             if len(largest) < top:
                 heapq.heappush(largest, LargeKey(value_bytes, key, is_evictable))
             elif value_bytes > largest[0].value_bytes:
                 heapq.heapreplace(largest, LargeKey(value_bytes, key, is_evictable))
+        if not cursor or total.keys >= step_end:
+            yield Usage(total, _largest_groups(groups, top), sorted(largest, reverse=True), is_complete=not cursor)
+            step_end = total.keys + step_keys
         if not cursor:
-            return Usage(total, _largest_groups(groups, top), sorted(largest, reverse=True))
+            return
         time.sleep(0)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from gossip.clock import MICROS, MonotonicSeconds
 from gossip.container.allocator import release_free_memory
 from gossip.observability import near_limit
+from gossip.store.keys.prefixes import describe_prefixes
 from gossip.store.store import Store
 from gossip.threads import Daemon, Threads
 
@@ -51,15 +52,13 @@ class Sweeper(Daemon):
     def _log_first_evictions(self) -> None:
         """Logs each kind of eviction only when it begins, because a full cache evicts all the time."""
         census, has_evicted = self._store.census, self._store.cache.evictions > 0
-        drops_sessions = bool(census.early_eviction_warning) or census.evicted_unprotected > 0
-        if drops_sessions and not self._drops_sessions:
-            log.warning(
-                "the map is full, so it drops cached values and sessions; raise MAX_STORE_BYTES, or see "
-                "docs/use/sessions-and-cache.md"
-            )
+        problem = census.early_eviction_warning
+        if problem and not self._drops_sessions:
+            log.warning("the map is full, so it drops cached values and sessions", extra={"problem": problem})
         elif has_evicted and not self._has_evicted:
-            log.info("the map is full, so it evicts cached values")
-        self._has_evicted, self._drops_sessions = has_evicted, drops_sessions
+            first = describe_prefixes(prefix for prefix, _ in census.evicted.by_prefix())
+            log.info("the map is full, so it evicts cached values", extra={"first": first})
+        self._has_evicted, self._drops_sessions = has_evicted, bool(problem)
         if census.evicted_tags and not self._has_evicted_tags:
             self._has_evicted_tags = True
             log.warning("cache tags are evicted", extra={"problem": census.tag_warning})

@@ -1,12 +1,12 @@
-"""Counts the two kinds of cache entries that a node with CACHE_PREFIXES would rather not evict.
+"""Counts what a full map evicts and refuses, and the cache entries that a node would rather not evict.
+
+A *session* is here a cache entry outside CACHE_PREFIXES whose key is named like one. With that setting, two more kinds
+of cache entries count:
 
 - A *tag* is a set or sorted set without a TTL under the prefixes. It must outlast the entries that it lists, although
   their hits never read it. So it counts as just read, while the tags stay within their share of the cache.
 - An *unprotected* value is a cache entry with a TTL outside the prefixes, such as a session from before the setting.
   Those that only a memcached client can have written don't count. `gossip.keyspace.protection` deals with the others.
-
-Without CACHE_PREFIXES, it counts the sessions that are evicted soon after their use. If no key is named like a session,
-any value with a TTL may be one.
 """
 
 import math
@@ -19,6 +19,7 @@ from gossip.store.entries.writers import must_be_from_memcached
 from gossip.store.keys.sessions import is_session_key
 from gossip.store.retention.capacity import ENTRY_OVERHEAD
 from gossip.store.retention.lru_index import LruIndex
+from gossip.store.retention.recent_keys import RecentKeys
 from gossip.store.retention.unprotected_load import UnprotectedLoad
 
 MAX_TAG_SHARE = 1 / 4
@@ -33,7 +34,7 @@ MAX_LISTED_KEYS = 10_000
 
 
 class CacheCensus:
-    """The tags and the unprotected values of a store. Hold the store's lock, except to read a count."""
+    """The counts of one store. Hold the store's lock, except to read a count."""
 
     def __init__(self, lru: LruIndex, cache_prefixes: tuple[bytes, ...], clock: HybridClock) -> None:
         self._clock = clock
@@ -47,13 +48,14 @@ class CacheCensus:
         self.unprotected_count = 0
         self.unprotected_load = UnprotectedLoad()
         self._unprotected_keys: set[bytes] = set()
+        self.evicted, self.refused = RecentKeys(clock.monotonic), RecentKeys(clock.monotonic)
+        """The keys that were lately evicted, and those whose writes were refused for lack of room. Need no lock."""
         self.evicted_sessions = 0
-        """Number of sessions evicted since the start; 0 with CACHE_PREFIXES."""
+        """Number of sessions evicted since the start."""
         self.evicted_session_idle_seconds = math.inf
         """Seconds for which the most recently evicted session had been unused; infinite before the first."""
-        self._early_evictions = 0
         self._last_early_eviction: tuple[MonotonicMicros, float] | None = None
-        """When a value with a TTL was last evicted early, and the seconds for which it had been unused."""
+        """When a session was last evicted early, and the seconds for which it had been unused."""
 
     def on_change(
         self, key: bytes, old: Entry | None, new: Entry | None, old_use: UnixMicros, new_use: UnixMicros, _growth: int
@@ -92,34 +94,34 @@ class CacheCensus:
         return tags_fit and self._is_tag(key, entry)
 
     def on_eviction(self, key: bytes, entry: Entry, idle_seconds: float) -> None:
-        """Counts a cache entry that is about to be evicted, if it is of a kind that the node warns about."""
-        if not self._prefixes:
-            if is_session := is_session_key(key):
-                self.evicted_sessions += 1
-                self.evicted_session_idle_seconds = idle_seconds
-            may_be_session = is_session if self._lru.sessions.count else entry.expires_at
-            if may_be_session and idle_seconds < EARLY_EVICTION_SECONDS:
-                self._early_evictions += 1
+        """Counts a cache entry that is about to be evicted."""
+        self.evicted.add(key)
+        if key.startswith(self._prefixes):
+            if self._tag_memory and self._is_tag(key, entry):
+                self.evicted_tags += 1
+            return
+        if is_session_key(key):
+            self.evicted_sessions += 1
+            self.evicted_session_idle_seconds = idle_seconds
+            if idle_seconds < EARLY_EVICTION_SECONDS:
                 self._last_early_eviction = self._clock.monotonic(), idle_seconds
-        elif self._tag_memory and self._is_tag(key, entry):
-            self.evicted_tags += 1
-        elif key[0] != INTERNAL and not key.startswith(self._prefixes) and is_protectable(entry):
+        if self._prefixes and key[0] != INTERNAL and is_protectable(entry):
             self.evicted_unprotected += 1
             self.unprotected_load.keep(key, entry_size(key, entry))
 
     @property
     def early_eviction_warning(self) -> str:
-        """A sentence about the early evictions, with its remedy; empty if there was none within an hour."""
+        """A sentence about the evicted sessions, with its remedy; empty if none was evicted early within an hour."""
         if not self._last_early_eviction:
             return ""
         evicted_at, idle_seconds = self._last_early_eviction
         if (seconds_ago := (self._clock.monotonic() - evicted_at) / MICROS) >= REMEMBER_SECONDS:
             return ""
-        kind = "sessions" if self.evicted_sessions else "values with a TTL"
+        sessions = "1 session" if self.evicted_sessions == 1 else f"{self.evicted_sessions:,} sessions"
         return (
-            f"the full map has evicted {self._early_evictions:,} {kind} soon after their use, so users may "
-            f"have been logged out (the latest {seconds_ago:,.0f} s ago, after {idle_seconds:,.0f} s without use): "
-            "raise MAX_STORE_BYTES, or see docs/use/sessions-and-cache.md"
+            f"the full map has evicted {sessions} since this node started, so users are logged out (one "
+            f"{seconds_ago:,.0f} s ago, after only {idle_seconds:,.0f} s without use): raise MAX_STORE_BYTES, or see "
+            "docs/use/sessions-and-cache.md"
         )
 
     @property

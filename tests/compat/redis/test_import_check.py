@@ -201,16 +201,39 @@ def test_sessions_within_their_room_need_no_setting_beside_a_cache_that_overflow
             with redis.Redis("127.0.0.1", node.redis_port) as client:
                 return status, errors, client.dbsize()
 
-    assert source.check(MAX_STORE_BYTES="768Ki") == FITS
-    assert "CACHE_PREFIXES" not in source.report
+    condition = "only if the keys under 'db1::1:product:' are a cache"
+    assert source.check(MAX_STORE_BYTES="768Ki") == (0, f"fits with these settings {condition}")
+    assert "CACHE_PREFIXES=" not in source.report
     status, errors, sessions = import_into("768Ki")
     assert (status, sessions) == (0, 700)
-    assert errors.endswith("named like a session\n")
+    assert "(lately keys under 'db1::1:product:'), but none that is named like a session" in errors
 
     assert source.check(MAX_STORE_BYTES="320Ki")[0] == 1
     status, errors, sessions = import_into("320Ki")
     assert (status, sessions < 700) == (1, True)
     assert f"; {700 - sessions} of them were sessions, so raise MAX_STORE_BYTES" in errors
+
+
+@pytest.mark.parametrize(("size", "status", "left"), [("1Mi", 4, 200), ("256Ki", 1, 0)])
+def test_unnamed_sessions_outlast_a_cache_on_a_node_if_the_check_takes_them_for_a_small_kind(
+    source, size, status, left
+):
+    sessions = [f"{number:032x}" for number in range(200)]
+    with source[0].pipeline(transaction=False) as pipeline:
+        for key in sessions:
+            pipeline.set(key, bytes(400), ex=86_400)
+        pipeline.execute()
+    pages = {f"page:{number}": bytes(20_000) for number in range(80)}
+    for key, value in pages.items():
+        source[0].set(key, value, ex=600)
+    assert source.check(MAX_STORE_BYTES=size)[0] == status
+    assert ("keys without a prefix" in source.report) == (not left)
+    with RunningNode("--redis-port=0", f"--max-store-bytes={size}") as node:
+        run(["import", f"redis://127.0.0.1:{source.port}"], {"GOSSIPCAR_URL": node.url})
+        with redis.Redis("127.0.0.1", node.redis_port) as client:
+            for key, value in pages.items():
+                client.set(key, value, ex=600)
+            assert client.exists(*sessions) == 200 if left else client.exists(*sessions) < 200
 
 
 def test_advised_cache_prefix_keeps_the_sessions_beside_a_cache_without_ttls(source):

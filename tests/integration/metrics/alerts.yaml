@@ -280,53 +280,22 @@ tests:
               summary: "empty has started without the map of its peers"
               description: Pause the rollout, if one is running. The map is lost when the last old pod stops.
               runbook_url: docs/runbook.md#gossipcarstartedwithoutmap
-  - name: a node full of bytes, one full of small entries, one with room, and two full of cache entries and deleted keys
+  - name: a node whose unevictable values near the end of their room, and a full cache beside kept values
     interval: 1m
     input_series:
-      - {series: 'gossipcar_cache_bytes{instance="bytes"}', values: 0x10}
-      - {series: 'gossipcar_cache_entries{instance="bytes"}', values: 0x10}
-      - {series: 'gossipcar_store_bytes{instance="bytes"}', values: 95x10}
-      - {series: 'gossipcar_store_limit_bytes{instance="bytes"}', values: 100x10}
-      - {series: 'gossipcar_store_entries{instance="bytes"}', values: 1x10}
-      - {series: 'gossipcar_store_limit_entries{instance="bytes"}', values: 1000x10}
-      - {series: 'gossipcar_cache_bytes{instance="entries"}', values: 0x10}
-      - {series: 'gossipcar_cache_entries{instance="entries"}', values: 0x10}
-      - {series: 'gossipcar_store_bytes{instance="entries"}', values: 1x10}
-      - {series: 'gossipcar_store_limit_bytes{instance="entries"}', values: 100x10}
-      - {series: 'gossipcar_store_entries{instance="entries"}', values: 1500x10}
-      - {series: 'gossipcar_store_limit_entries{instance="entries"}', values: 1000x10}
-      - {series: 'gossipcar_store_tombstones{instance="entries"}', values: 0x10}
-      - {series: 'gossipcar_cache_bytes{instance="well"}', values: 0x10}
-      - {series: 'gossipcar_cache_entries{instance="well"}', values: 0x10}
-      - {series: 'gossipcar_store_bytes{instance="well"}', values: 90x10}
-      - {series: 'gossipcar_store_limit_bytes{instance="well"}', values: 100x10}
-      - {series: 'gossipcar_store_entries{instance="well"}', values: 900x10}
-      - {series: 'gossipcar_store_limit_entries{instance="well"}', values: 1000x10}
-      - {series: 'gossipcar_cache_bytes{instance="deleted"}', values: 0x10}
-      - {series: 'gossipcar_cache_entries{instance="deleted"}', values: 0x10}
-      - {series: 'gossipcar_store_bytes{instance="deleted"}', values: 98x10}
-      - {series: 'gossipcar_store_tombstone_bytes{instance="deleted"}', values: 50x10}
-      - {series: 'gossipcar_store_limit_bytes{instance="deleted"}', values: 100x10}
-      - {series: 'gossipcar_store_entries{instance="deleted"}', values: 980x10}
-      - {series: 'gossipcar_store_tombstones{instance="deleted"}', values: 500x10}
-      - {series: 'gossipcar_store_limit_entries{instance="deleted"}', values: 1000x10}
-      - {series: 'gossipcar_store_bytes{instance="cache"}', values: 100x10}
-      - {series: 'gossipcar_cache_bytes{instance="cache"}', values: 60x10}
-      - {series: 'gossipcar_store_limit_bytes{instance="cache"}', values: 100x10}
+      - {series: 'gossipcar_store_fixed_room_fill_ratio{instance="near"}', values: 0.81x10}
+      - {series: 'gossipcar_store_fixed_room_fill_ratio{instance="well"}', values: 0.8x10}
+      - {series: 'gossipcar_store_fill_ratio{instance="well"}', values: 1x10}
+      - {series: 'gossipcar_store_kept_fill_ratio{instance="well"}', values: 0.37x10}
     alert_rule_test:
       - {alertname: GossipcarStoreNearlyFull, eval_time: 4m, exp_alerts: []}
       - alertname: GossipcarStoreNearlyFull
         eval_time: 6m
         exp_alerts:
-          - exp_labels: {severity: warning, instance: bytes}
+          - exp_labels: {severity: warning, instance: near}
             exp_annotations:
-              summary: bytes has reached 95% of its limit
-              description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
-              runbook_url: docs/runbook.md#gossipcarstorenearlyfull
-          - exp_labels: {severity: warning, instance: entries}
-            exp_annotations:
-              summary: entries has reached 150% of its limit
-              description: Values that can't be evicted fill the map. At 100 percent, writes get status 507 or OOM.
+              summary: near has reached 81% of its limit
+              description: Values that can't be evicted fill the map. At 100 percent, their writes get status 507 or OOM.
               runbook_url: docs/runbook.md#gossipcarstorenearlyfull
   - name: a cache that is too small, one that evicts but mostly finds values, and one that is still empty
     interval: 5m
@@ -353,113 +322,43 @@ tests:
               summary: small has a hit rate of only 40%
               description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
               runbook_url: docs/runbook.md#gossipcarcachetoosmall
-  - name: keys without a TTL that grow beside sessions, sessions that grow, tiny keys, a full cache, and no sessions
+  - name: a cache that is about to evict, and a map whose CACHE_PREFIXES don't protect all values yet
     interval: 5m
     input_series:
-      - {series: 'gossipcar_store_fill_ratio{job="leak"}', values: 0.70+0.01x30}
-      - {series: 'gossipcar_store_bytes{job="leak"}', values: 70+1x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="leak"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="leak"}', values: 30x30}
-      - {series: 'gossipcar_store_limit_bytes{job="leak"}', values: 100x30}
-      - {series: 'gossipcar_cache_entries{job="leak"}', values: 1500x30}
-      - {series: 'gossipcar_cache_evictions_total{job="leak"}', values: 0x30}
-      - {series: 'gossipcar_store_fill_ratio{job="squeezed"}', values: 1x30}
-      - {series: 'gossipcar_store_bytes{job="squeezed"}', values: 100x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="squeezed"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="squeezed"}', values: 30x30}
-      - {series: 'gossipcar_store_limit_bytes{job="squeezed"}', values: 100x30}
-      - {series: 'gossipcar_cache_entries{job="squeezed"}', values: 1500x30}
-      - {series: 'gossipcar_cache_evictions_total{job="squeezed"}', values: 0+1x30}
-      - {series: 'gossipcar_store_fill_ratio{job="grown"}', values: 0.85x30}
-      - {series: 'gossipcar_store_bytes{job="grown"}', values: 85x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="grown"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="grown"}', values: 85x30}
-      - {series: 'gossipcar_store_limit_bytes{job="grown"}', values: 100x30}
-      - {series: 'gossipcar_cache_entries{job="grown"}', values: 1500x30}
-      - {series: 'gossipcar_cache_evictions_total{job="grown"}', values: 0x30}
-      - {series: 'gossipcar_store_fill_ratio{job="tiny"}', values: 1x30}
-      - {series: 'gossipcar_store_bytes{job="tiny"}', values: 20x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="tiny"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="tiny"}', values: 15x30}
-      - {series: 'gossipcar_store_limit_bytes{job="tiny"}', values: 100x30}
-      - {series: 'gossipcar_cache_entries{job="tiny"}', values: 100x30}
-      - {series: 'gossipcar_cache_evictions_total{job="tiny"}', values: 0+1x30}
-      - {series: 'gossipcar_store_entries{job="tiny"}', values: 1000x30}
-      - {series: 'gossipcar_store_tombstones{job="tiny"}', values: 0x30}
-      - {series: 'gossipcar_store_limit_entries{job="tiny"}', values: 1000x30}
-      - {series: 'gossipcar_store_fill_ratio{job="cache"}', values: 1x30}
-      - {series: 'gossipcar_store_bytes{job="cache"}', values: 100x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="cache"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="cache"}', values: 80x30}
-      - {series: 'gossipcar_store_limit_bytes{job="cache"}', values: 100x30}
+      - {series: 'gossipcar_store_fill_ratio{job="cache"}', values: 0.85x30}
       - {series: 'gossipcar_cache_entries{job="cache"}', values: 1500x30}
-      - {series: 'gossipcar_cache_evictions_total{job="cache"}', values: 0+50x30}
-      - {series: 'gossipcar_store_fill_ratio{job="plain"}', values: 0.85x30}
-      - {series: 'gossipcar_store_bytes{job="plain"}', values: 85x30}
-      - {series: 'gossipcar_store_tombstone_bytes{job="plain"}', values: 0x30}
-      - {series: 'gossipcar_cache_bytes{job="plain"}', values: 0x30}
-      - {series: 'gossipcar_store_limit_bytes{job="plain"}', values: 100x30}
-      - {series: 'gossipcar_cache_entries{job="plain"}', values: 0x30}
-      - {series: 'gossipcar_cache_evictions_total{job="plain"}', values: 0x30}
+      - {series: 'gossipcar_cache_evictions_total{job="cache"}', values: 0x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="cache"}', values: 0x30}
+      - {series: 'gossipcar_cache_unprotected_entries{job="cache"}', values: 0x30}
+      - {series: 'gossipcar_store_fill_ratio{job="unprotected"}', values: 0.85x30}
+      - {series: 'gossipcar_cache_entries{job="unprotected"}', values: 1500x30}
+      - {series: 'gossipcar_cache_evictions_total{job="unprotected"}', values: 0x30}
+      - {series: 'gossipcar_cache_session_fill_ratio{job="unprotected"}', values: 0x30}
+      - {series: 'gossipcar_cache_unprotected_entries{job="unprotected"}', values: 5x30}
     alert_rule_test:
       - alertname: GossipcarSessionsAtRisk
         eval_time: 45m
         exp_alerts:
-          - &squeezed
-            exp_labels: {severity: warning, job: squeezed}
+          - exp_labels: {severity: warning, job: unprotected}
             exp_annotations:
-              summary: The map of squeezed is 100% full, with sessions at risk
+              summary: The map of unprotected is 85% full, with sessions at risk
               description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
               runbook_url: docs/runbook.md#gossipcarsessionsatrisk
-          - &grown
-            exp_labels: {severity: warning, job: grown}
-            exp_annotations:
-              summary: The map of grown is 85% full, with sessions at risk
-              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
-              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
-          - &tiny
-            exp_labels: {severity: warning, job: tiny}
-            exp_annotations:
-              summary: The map of tiny is 100% full, with sessions at risk
-              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
-              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
-      - alertname: GossipcarSessionsAtRisk
-        eval_time: 60m
-        exp_alerts:
-          - *squeezed
-          - *grown
-          - *tiny
-          - exp_labels: {severity: warning, job: leak}
-            exp_annotations:
-              summary: The map of leak is 82% full, with sessions at risk
-              description: At 100 percent, it evicts sessions and cached values, while values that can't be evicted stay.
-              runbook_url: docs/runbook.md#gossipcarsessionsatrisk
-  - name: nodes that evict values fast, slowly but young, after a week, no longer, and never
+  - name: nodes that evict sessions slowly but young, and no longer
     interval: 5m
     input_series:
-      - {series: 'gossipcar_cache_evictions_total{instance="full"}', values: 0+50x30}
-      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="full"}', values: 6000x30}
-      - {series: 'gossipcar_cache_evictions_total{instance="leak"}', values: 0+1x30}
-      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="leak"}', values: 90x30}
-      - {series: 'gossipcar_cache_evictions_total{instance="well"}', values: 0+1x30}
-      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="well"}', values: 604800x30}
-      - {series: 'gossipcar_cache_evictions_total{instance="over"}', values: 0 7x29}
-      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="over"}', values: 90x30}
-      - {series: 'gossipcar_cache_evictions_total{instance="empty"}', values: 0x30}
-      - {series: 'gossipcar_cache_evicted_idle_seconds{instance="empty"}', values: Inf Inf Inf}
+      - {series: 'gossipcar_cache_session_evictions_total{instance="leak"}', values: 0+1x30}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{instance="leak"}', values: 6000x30}
+      - {series: 'gossipcar_cache_session_evictions_total{instance="over"}', values: 0 7x29}
+      - {series: 'gossipcar_cache_evicted_session_idle_seconds{instance="over"}', values: 90x30}
     alert_rule_test:
       - alertname: GossipcarSessionsDropped
         eval_time: 2h
         exp_alerts:
-          - exp_labels: {severity: warning, instance: full}
-            exp_annotations:
-              summary: full evicts values that were used 1h 40m 0s ago
-              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
-              runbook_url: docs/runbook.md#gossipcarsessionsdropped
           - exp_labels: {severity: warning, instance: leak}
             exp_annotations:
-              summary: leak evicts values that were used 1m 30s ago
-              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              summary: leak evicts sessions that were used 1h 40m 0s ago
+              description: The map is full, and evicts keys that are named like sessions, so users are logged out.
               runbook_url: docs/runbook.md#gossipcarsessionsdropped
   - name: a cache beside keys that are named like sessions
     interval: 5m
@@ -538,13 +437,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: outgrown, instance: a}
             exp_annotations:
-              summary: a evicts values that were used 10m 0s ago
-              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
-              runbook_url: docs/runbook.md#gossipcarsessionsdropped
-          - exp_labels: {severity: warning, job: unnamed, instance: a}
-            exp_annotations:
-              summary: a evicts values that were used 1m 30s ago
-              description: If clients of Redis or memcached keep sessions in the map, users are logged out.
+              summary: a evicts sessions that were used 10m 0s ago
+              description: The map is full, and evicts keys that are named like sessions, so users are logged out.
               runbook_url: docs/runbook.md#gossipcarsessionsdropped
   - name: a value that nears its limit at two nodes, until the limit is raised
     interval: 1m
@@ -655,7 +549,7 @@ tests:
           - exp_labels: {severity: critical, job: full}
             exp_annotations:
               summary: The map of full is full, and refuses writes
-              description: Values that can't be evicted leave no room, so log-ins, locks and rate limits fail.
+              description: Values that can't be evicted have used up their room. The doctor names the refused keys.
               runbook_url: docs/runbook.md#gossipcarwritesrefused
   - name: a seed file that stays unapplied, and one that is repaired soon
     interval: 1m

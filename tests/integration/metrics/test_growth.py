@@ -86,47 +86,75 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.release)])
-def test_keys_without_a_ttl_raise_an_alert_before_they_push_sessions_out(scale: int, tmp_path: Path) -> None:
-    """The sessions have an unknown name, and take 30 % of the map. The pages take 45 %, then 55 %, then 75 %."""
+def test_keys_without_a_ttl_raise_an_alert_before_they_are_refused(scale: int, tmp_path: Path) -> None:
+    """The sessions have an unknown name, and take 10 % of the map. The pages take 55 %, then 70 %, then all they may."""
     size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380
-    sessions = [f"visitor:{number:06}" for number in range(300 * scale)]
+    sessions = [f"visitor:{number:06}" for number in range(100 * scale)]
     with cluster([["--redis-port=0", size]] * 3) as nodes, connected(nodes[0].redis_port) as redis:
+        empty = samples(nodes)
 
-        def write_pages(first: int, last: int) -> dict[str, float]:
+        def write_pages(first: int, last: int) -> int:
+            """Returns the number of refused writes."""
             commands = [("SET", f"cache:page:{number:06}", value) for number in range(first * scale, last * scale)]
-            assert set(redis.pipeline(commands)) == {"+OK"}
-            return samples(nodes)
+            return sum(reply != "+OK" for reply in redis.pipeline(commands))
 
-        def assert_counts(now: dict[str, float], at_risk: int, dropped: int) -> None:
-            counts = {"GossipcarSessionsAtRisk": at_risk, "GossipcarSessionsDropped": dropped}
-            assert_alerts(tmp_path, healthy, now, counts | {"GossipcarStoreNearlyFull": 0})
+        def assert_counts(nearly_full: int, refused: int) -> None:
+            counts = {"GossipcarStoreNearlyFull": nearly_full, "GossipcarWritesRefused": refused}
+            counts |= {"GossipcarSessionsAtRisk": 0, "GossipcarSessionsDropped": 0}
+            assert_alerts(tmp_path, empty, samples(nodes), counts)
 
         assert set(redis.pipeline([("SETEX", key, 86_400, value) for key in sessions])) == {"+OK"}
-        healthy = write_pages(0, 450)
-        assert_counts(healthy, at_risk=0, dropped=0)
+        assert write_pages(0, 550) == 0
+        assert_counts(nearly_full=0, refused=0)
 
-        assert_counts(write_pages(450, 550), at_risk=1, dropped=0)
-        assert redis.ask("EXISTS", *sessions) == 300 * scale
-        wait_until(have_equal_stores(nodes, 850 * scale), what="all keys at all nodes")
+        assert write_pages(550, 700) == 0
+        wait_until(have_equal_stores(nodes, 800 * scale), what="all keys at all nodes")
+        assert_counts(nearly_full=3, refused=0)
         usage = requests.get(f"{nodes[1].url}/usage", timeout=60).json()
         assert [(group["prefix"], group["keys"]) for group in usage["prefixes"]] == [
-            ("cache:page:", 550 * scale),
-            ("visitor:", 300 * scale),
+            ("cache:page:", 700 * scale),
+            ("visitor:", 100 * scale),
         ]
-        assert [group["unevictableBytes"] for group in usage["prefixes"]] == [usage["prefixes"][0]["bytes"], 0]
+        assert [group["keptBytes"] for group in usage["prefixes"]] == [0, usage["prefixes"][1]["bytes"]]
         report = doctor_at(nodes[2], size)
-        assert "are pushed out" in report.about("store")[0]
+        assert report.about("store") == [Like("warning store: ... 70% of the map, ... 'cache:page:'; ... TTLs ...")]
+        wait_until(lambda: re.search('msg="the map is nearly full" .*cache:page:', nodes[2].log), what="the warning")
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
-        assert report.about("CACHE_PREFIXES")[0].startswith("ok CACHE_PREFIXES: not set")
-        whole, pages, _, largest = report.about("usage")
-        totals = f"[0-9,]+ bytes in {850 * scale:,} keys, of which 6[345]% can't be evicted"
-        assert re.fullmatch(f"ok usage: the map is 8[5-7]% full: {totals}", whole)
+        assert report.about("CACHE_PREFIXES") == report.about("refused") == []
+        whole, pages, visitors, largest = report.about("usage")
+        totals = f"[0-9,]+ bytes in {800 * scale:,} keys, of which 8[78]% can't be evicted and 1[23]% stays"
+        assert re.match(f"ok usage: the map is 8[01]% full: {totals}", whole)
         assert pages.startswith("ok usage: prefix 'cache:page:': ")
+        assert visitors.endswith("of which 100% stays until its TTL ends")
         assert largest.startswith("ok usage: the largest values: '")
 
-        write_pages(550, 750)
-        assert redis.ask("EXISTS", *sessions) < 300 * scale
-        assert_counts(samples(nodes[:1]), at_risk=1, dropped=1)
+        refused = write_pages(700, 900)
+        assert redis.ask("EXISTS", *sessions) == 100 * scale
+        assert_counts(nearly_full=3, refused=1)
+        assert doctor_at(nodes[0], size).about("refused") == [
+            Like(f"warning refused: ... {refused:,} keys under 'cache:page:': ...")
+        ]
+        assert f'gossipcar_writes_refused_recent{{prefix="cache:"}} {refused}\n' in scrape(nodes[0]).text
+
+
+def test_full_cache_beside_kept_values_raises_no_warning_and_the_doctor_names_what_went(tmp_path: Path) -> None:
+    size = "--max-store-bytes=1M"
+    with RunningNode("--redis-port=0", size) as node, connected(node.redis_port) as redis:
+        empty = samples([node])
+        for prefix, seconds, keys in ("cart:", 86_400, 10), ("token:", 3600, 10), ("page:", 600, 300):
+            assert {*redis.pipeline([("SETEX", f"{prefix}{n}", seconds, bytes(10_000)) for n in range(keys)])} == {
+                "+OK"
+            }
+        alerts = "GossipcarSessionsAtRisk", "GossipcarSessionsDropped", "GossipcarStoreNearlyFull"
+        assert_alerts(tmp_path, empty, samples([node]), dict.fromkeys(alerts, 0))
+        report = doctor_at(node, size)
+        assert report.about("store") == report.about("sessions") == report.about("CACHE_PREFIXES") == []
+        total, prefixes = report.about("evicted")
+        assert re.fullmatch(r"ok evicted: 22\d values .* 0 had a session's name", total)
+        assert re.match(r"ok evicted: .* about 22\d keys under 'page:';", prefixes)
+        wait_until(lambda: """evicts cached values" first="keys under 'page:'\"""" in node.log, what="the log's line")
+        assert "the map is nearly full" not in node.log
+        assert "drops cached values and sessions" not in node.log
 
 
 def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_room(tmp_path: Path) -> None:
@@ -153,7 +181,8 @@ def test_full_cache_raises_no_warning_until_the_sessions_near_the_end_of_their_r
         assert "drops cached values and sessions" not in node.log
 
         report = report_with(sessions=60, at_risk=1, dropped=1)
-        assert "may have been logged out" in report.about("sessions")[0]
+        lost = 60 - redis.ask("EXISTS", *(f"session:{n}" for n in range(60)))
+        assert report.about("sessions")[0] == Like(f"warning sessions: ... evicted {lost} sessions ...")
         wait_until(lambda: "drops cached values and sessions" in node.log, what="the warning about evictions")
 
 
@@ -166,8 +195,8 @@ def test_doctor_sees_one_small_session_and_names_what_takes_its_room() -> None:
         assert report.about("eviction")[1].startswith("ok eviction: sessions take 0% of their room;")
 
         assert {redis.ask("SET", f"lasting:{n}", bytes(920_000)) for n in range(8)} == {"+OK"}
-        (line,) = doctor_at(node, size).about("sessions")
-        assert line == Like("warning sessions: ... evicted take 92% of the map ...")
+        (line,) = doctor_at(node, size).about("store")
+        assert line == Like("warning store: ... evicted take 92% of the map, ... 'lasting:'; ...")
 
 
 def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path) -> None:
@@ -200,13 +229,15 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
 
         write("session:", 85)
         assert_counts(sessions=0, nearly_full=1)
-        assert "take 85% of the map, and writes fail at 100%" in doctor_at(node, *flags).about("store")[0]
+        assert "take 85% of the map, above all keys under 'session:'" in doctor_at(node, *flags).about("store")[0]
 
         with socket.create_connection(("127.0.0.1", node.memcached_port), 60) as memcached:
             for _ in range(2):  # the first command is in the metrics when the second is answered
-                memcached.sendall(b"set session 0 600 1\r\n1\r\n")
+                memcached.sendall(b"set session:memcached 0 600 1\r\n1\r\n")
                 assert memcached.recv(100) == b"STORED\r\n"
-        assert_counts(sessions=1, nearly_full=1)
+        assert_counts(sessions=0, nearly_full=1)
+        write("page:", 50)
+        assert_alerts(tmp_path, empty, samples([node]), {"GossipcarSessionsDropped": 1})
 
         assert redis.ask("SET", "page:large", bytes(200_000)) == "+OK"
         assert_alerts(tmp_path, empty, samples([node]), {"GossipcarWritesRefused": 0})

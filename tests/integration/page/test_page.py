@@ -69,6 +69,7 @@ def test_node_without_peers_explains_how_to_add_them(browser: Browser, node: Fak
         "Exists since": "2027-01-14 08:00:00 UTC",
         "Eviction policy": "volatile-lru",
         "LRU evictions": "0",
+        "Sessions evicted": "0",
         "Writes refused, map full": "0",
         "Hit rate": "\N{EN DASH}",
         "Atomic": "0",

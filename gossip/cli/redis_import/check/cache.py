@@ -1,7 +1,7 @@
 """Advice on CACHE_PREFIXES, from the names of the source's keys.
 
 A name only hints at what a key holds, so each finding here is at most a warning. No advised prefix covers a key that is
-named like a session. Beside such keys, a cache with TTLs needs no setting.
+named like a session. A cache with TTLs needs no setting.
 """
 
 import re
@@ -111,19 +111,18 @@ class Names:
 
     def _suggest_setting(self, spares_sessions: bool) -> Iterator[Finding]:
         caches, others = self._likely_caches(), self._others
-        if not others.sessions:
-            if caches and others.with_ttl > sum(tally.with_ttl for tally in caches.values()):
-                risk = "no key is named like a session, so a growing cache evicts any key with a TTL"
-                yield warning("cache", f"{risk}: {self._advice(caches)} with the default EVICTION_POLICY")
-        elif any(tally.may_have_lasting_cache for tally in caches.values()):
-            risk = "a growing cache without TTLs pushes sessions out"
-            yield warning("cache", f"{risk}: {self._advice(caches)} with the default EVICTION_POLICY")
-        elif others.may_have_cache and spares_sessions:
-            rule = "while they have room, a full map evicts the other keys with a TTL, also locks and rate limits"
-            yield ok("cache", f"found {count(others.sessions, 'key')} with the name of a session: {rule}")
-        elif others.may_have_cache:
-            remedy = "use the default EVICTION_POLICY, and give the cache TTLs or name it in CACHE_PREFIXES"
-            yield warning("cache", f"with allkeys-lru, a growing cache evicts sessions: {remedy}")
+        has_neighbours = others.sessions or others.with_ttl > sum(tally.with_ttl for tally in caches.values())
+        if has_neighbours and any(tally.may_have_lasting_cache for tally in caches.values()):
+            risk = "a cache without TTLs is never evicted" if spares_sessions else "a growing cache evicts sessions"
+            remedy = f"give it TTLs or, {self._advice(caches)} with the default EVICTION_POLICY"
+            yield warning("cache", f"{risk}: {remedy}")
+        elif others.sessions and others.may_have_cache:
+            if spares_sessions:
+                rule = "while they have room, a full map evicts the other keys with a TTL, unless their kind is small"
+                yield ok("cache", f"found {count(others.sessions, 'key')} with the name of a session: {rule}")
+            else:
+                remedy = "use the default EVICTION_POLICY, and give the cache TTLs or name it in CACHE_PREFIXES"
+                yield warning("cache", f"with allkeys-lru, a growing cache evicts sessions: {remedy}")
 
     def _likely_caches(self) -> dict[bytes, _Tally]:
         """Returns the prefixes that seem to hold a cache and no sessions. They don't overlap."""

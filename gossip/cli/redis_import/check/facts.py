@@ -1,12 +1,14 @@
-"""Statistics about a Redis server's keys and commands, for `import --check`. Their size doesn't grow with the keys."""
+"""Statistics about a Redis server's keys and commands, for `import --check`. Their size is bounded."""
 
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from string import ascii_letters, digits
+from typing import NamedTuple, override
 
 from gossip.cli.redis_import.check.cache import Names
 from gossip.cli.redis_import.keys import Key, Obstacle
 from gossip.store.entries.value_types import ValueType
+from gossip.store.keys.prefixes import key_prefix
 from gossip.store.table import StoreLimits
 
 LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
@@ -14,6 +16,8 @@ LARGEST_VALUE_BYTES = StoreLimits().peer_value_bytes
 
 MANY_MEMBERS = 100_000
 """The practical limit of a collection's fields or members. Each change copies all of them in each pod."""
+
+_WORD_BYTES = (ascii_letters + digits).encode()
 
 
 @dataclass
@@ -33,6 +37,24 @@ class KeyGroup:
         self.total_bytes += size
 
 
+@dataclass
+class StoredGroup(KeyGroup):
+    """The keys of one `Kind`."""
+
+    prefix: bytes | None = None
+    """The words with which all the keys begin, at most a prefix; None before the first key."""
+    longest_ttl_millis: int = 0
+
+    @override
+    def add(self, key: Key, size: int = 0) -> None:
+        super().add(key, size)
+        self.longest_ttl_millis = max(self.longest_ttl_millis, key.ttl_millis or 0)
+        if self.prefix is None:
+            self.prefix = key_prefix(key.in_map)
+        while not key.in_map.startswith(self.prefix):
+            self.prefix = self.prefix[:-1].rstrip(_WORD_BYTES)
+
+
 class Kind(NamedTuple):
     """The properties of a key that decide its attributes in the map, and the order of eviction."""
 
@@ -40,6 +62,10 @@ class Kind(NamedTuple):
     has_ttl: bool
     is_cache_key: bool = False
     is_session: bool = False
+    size_class: int = 0
+    """The broad kind (`gossip.store.retention.kinds`) that the value would have without a TTL."""
+    narrow: int = 0
+    """The key's narrow kind within `size_class`."""
 
 
 @dataclass
@@ -63,7 +89,7 @@ class Facts:
     unread: str = ""
     """The error that ended the scan early; empty if the scan is complete."""
 
-    stored: defaultdict[Kind, KeyGroup] = field(default_factory=lambda: defaultdict(KeyGroup))
+    stored: defaultdict[Kind, StoredGroup] = field(default_factory=lambda: defaultdict(StoredGroup))
     """The keys that a node takes. Sizes are those of key and value in the map."""
     names: Names = field(default_factory=Names)
     """The stored keys by prefix."""

@@ -15,6 +15,7 @@ from gossip.keyspace.policy import CACHED, PolicyOf, policy_by_key
 from gossip.observability.near_limit import WARN_FROM
 from gossip.store.entries.value_types import STRING
 from gossip.store.keys.sessions import is_session_key
+from gossip.store.retention.kinds import broad_kind, narrow_kind
 
 _INFO_SECTIONS = "server", "clients", "memory", "persistence", "stats", "replication"
 
@@ -41,7 +42,7 @@ def survey(server: Server, settings: Settings, report_progress: Callable[[int], 
         reader = ValueReader(server, LARGEST_VALUE_BYTES)
         for page in server.scan():
             for key, size in _measure(page, reader):
-                _count(facts, key, size, settings.max_value_bytes, policy_of)
+                count_key(facts, key, size, settings.max_value_bytes, policy_of)
             report_progress(facts.keys)
     except SourceNotReachable:
         raise
@@ -72,16 +73,19 @@ def _measure(page: Sequence[Key], reader: ValueReader) -> Iterator[tuple[Key, in
         yield key, value if isinstance(value, Obstacle) else len(value.data)
 
 
-def _count(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int, policy_of: PolicyOf) -> None:
+def count_key(facts: Facts, key: Key, size: int | Obstacle, max_value_bytes: int, policy_of: PolicyOf) -> None:
+    """Adds a key to the facts. `size` has the bytes of its value, or why the map can't take the key."""
     if size is Obstacle.TYPE:
         facts.refused_types[key.type].add(key)
     elif isinstance(size, Obstacle):
         facts.obstacles[size].add(key)
     else:
         value_type, has_ttl = SOURCE_TYPES[key.type].value_type, key.ttl_millis is not None
-        kind = Kind(value_type, has_ttl, policy_of(key.in_map) is CACHED, is_session_key(key.in_map))
-        facts.stored[kind].add(key, len(key.in_map) + size)
-        facts.names.add(key, len(key.in_map) + size)
+        name, size_class = key.in_map, broad_kind(size, 0)
+        is_cache_key, narrow = policy_of(name) is CACHED, narrow_kind(name, size_class)
+        kind = Kind(value_type, has_ttl, is_cache_key, is_session_key(name), size_class, narrow)
+        facts.stored[kind].add(key, len(name) + size)
+        facts.names.add(key, len(name) + size)
         if key.type != STRING.name and key.length > MANY_MEMBERS:
             facts.crowded.add(key, key.length)
         if size >= WARN_FROM * max_value_bytes:

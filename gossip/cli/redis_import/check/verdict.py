@@ -8,8 +8,8 @@ Invariants:
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from functools import partial
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import cache, partial
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -19,6 +19,7 @@ from gossip.cli.progress import count
 from gossip.cli.redis_import.check import commands
 from gossip.cli.redis_import.check.cache import are_many
 from gossip.cli.redis_import.check.facts import LARGEST_VALUE_BYTES, MANY_MEMBERS, Facts, KeyGroup, Kind
+from gossip.cli.redis_import.check.outlook import Outlook, predict
 from gossip.cli.redis_import.keys import Obstacle
 from gossip.config.settings import Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
@@ -27,6 +28,7 @@ from gossip.observability.near_limit import WARN_FROM
 from gossip.parsing.units import format_size
 from gossip.store.entries.attributes import flags_of
 from gossip.store.entries.value_types import SORTED_SET
+from gossip.store.keys.prefixes import describe_prefixes
 from gossip.store.retention.capacity import CACHE_OVERHEAD, ENTRY_OVERHEAD
 from gossip.store.retention.sparing import session_allowance, spares_sessions
 from gossip.store.table import StoreLimits
@@ -72,6 +74,8 @@ class _Advice(NamedTuple):
 
     finding: Finding
     setting: str = ""
+    condition: str = ""
+    """What must be true for the workload to fit, and only the user knows."""
 
 
 def judge(facts: Facts, settings: Settings) -> CheckResult:
@@ -101,9 +105,10 @@ def _conclude(advice: Sequence[_Advice]) -> tuple[str, int]:
     """Returns the last line of the report, and the exit status."""
 
     def subjects(level: str) -> str:
-        return ", ".join({each.subject: None for each, setting in advice if each.level == level and not setting})
+        unresolved = (each.finding for each in advice if not each.setting)
+        return ", ".join({each.subject: None for each in unresolved if each.level == level})
 
-    needed = " ".join(setting for _, setting in advice if setting)
+    needed = " ".join(each.setting for each in advice if each.setting)
     open_points = subjects(UNKNOWN)
     if obstacles := subjects(WRONG):
         rest = f"; the rest needs {needed}" if needed else ""
@@ -113,6 +118,8 @@ def _conclude(advice: Sequence[_Advice]) -> tuple[str, int]:
         return f"does not fit with these settings; {outlook}", NEGATIVE
     if open_points:
         return f"unknown whether it fits, because of: {open_points}", FAILED
+    if conditions := " and ".join(each.condition for each in advice if each.condition):
+        return f"fits with these settings only if {conditions}", DONE
     return "fits with these settings", DONE
 
 
@@ -328,12 +335,12 @@ class _Load(NamedTuple):
         return f"{_size(self.size)} in {count(self.keys, 'key')}, {fill:.0%} of the map{by_number}"
 
 
-def _load_of(facts: Facts, policy: EvictionPolicy, selects: Callable[[Kind], bool]) -> _Load:
-    """Returns the room that the selected keys will take. `policy` is that of the keys outside CACHE_PREFIXES."""
+def _load_of(facts: Facts, policy: EvictionPolicy, kinds: Iterable[Kind], kept: Container[Kind] = ()) -> _Load:
+    """Returns the room that some kinds will take. `policy` is that of the keys outside CACHE_PREFIXES."""
     keys = size = evictable = 0
-    for kind in filter(selects, facts.stored):
-        group = facts.stored[kind]
-        attributes = (CACHED if kind.is_cache_key else policy).make_attributes(int(kind.has_ttl), kind.value_type)
+    for kind in kinds:
+        group, marks = facts.stored[kind], CACHED if kind.is_cache_key else PROTECTED if kind in kept else policy
+        attributes = marks.make_attributes(int(kind.has_ttl), kind.value_type)
         keys += group.keys
         size += group.total_bytes + group.keys * len(attributes)
         evictable += 0 if flags_of(attributes) is None else group.keys
@@ -343,16 +350,27 @@ def _load_of(facts: Facts, policy: EvictionPolicy, selects: Callable[[Kind], boo
 def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_bytes: int) -> Iterator[_Advice]:
     """Judges the total size. `policy` and `value_bytes` are the settings that the nodes will need.
 
-    Cache keys need not fit, because the user has said that they can be computed again. Nor need the keys that a full
-    map evicts in order to spare the sessions.
+    Cache keys need not fit, because the user has said that they can be computed again. Nor need the large kinds that a
+    full map evicts in order to spare the sessions, if the user knows that they are a cache.
     """
-    total, store_bytes = _load_of(facts, policy, lambda _: True), settings.max_store_bytes
+    stored, store_bytes = facts.stored, settings.max_store_bytes
+    is_default = spares_sessions(policy.name, bool(settings.cache_prefixes))
+    loads = {kind: _load_of(facts, policy, [kind]) for kind in stored}
+
+    @cache
+    def outlook_at(size: int) -> Outlook:
+        return predict(stored, {kind: load.share(size) for kind, load in loads.items()}) if is_default else Outlook()
+
+    outlook = outlook_at(store_bytes)
+    total = _load_of(facts, policy, stored, outlook.kept)
     if not total.keys:
         return
-    needed = _load_of(facts, policy, lambda kind: not kind.is_cache_key)
-    sessions = _load_of(facts, policy, lambda kind: kind.is_session and kind.has_ttl)
-    lasting = _load_of(facts, policy, lambda kind: not kind.has_ttl)
-    are_spared = sessions.keys > 0 and spares_sessions(policy.name, bool(settings.cache_prefixes))
+    needed = _load_of(facts, policy, (kind for kind in stored if not kind.is_cache_key), outlook.kept)
+    sessions = _load_of(facts, policy, (kind for kind in stored if kind.is_session and kind.has_ttl))
+    lasting = _load_of(facts, policy, (kind for kind in stored if not kind.has_ttl))
+    kept = _load_of(facts, policy, outlook.kept)
+    # A few keys with a session's name don't show that the application's sessions are among them.
+    are_spared = is_default and are_many(sessions.keys, sessions.size)
     are_beside_cache = are_spared and facts.names.may_have_cache
     usage = total.describe(store_bytes)
     if settings.cache_prefixes:
@@ -360,6 +378,8 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
     elif are_beside_cache:
         allowance = session_allowance(lasting.share(store_bytes))
         usage += f"; sessions take {sessions.share(store_bytes):.0%}, and are spared below {allowance:.0%}"
+    if outlook.fixed_room_fill >= WARN_FROM:
+        usage += f"; keys without a TTL take {outlook.fixed_room_fill:.0%} of their room, and are refused from 100%"
 
     def session_fill(size: int) -> float:
         """Returns the fraction of their allowance that sessions take in a map of this size; infinite without one."""
@@ -367,8 +387,8 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
         return sessions.share(size) / allowance if allowance else math.inf
 
     def needed_fill(size: int) -> float:
-        """Returns how full a map of this size is, where 1 means that it loses keys that have to fit."""
-        return min(needed.fill(size), session_fill(size))
+        """Returns how full a map of this size is, where 1 means that it loses or refuses keys that have to fit."""
+        return max(min(needed.fill(size), session_fill(size)), outlook_at(size).fixed_room_fill)
 
     def room_for(fill: Callable[[int], float]) -> tuple[str, str]:
         """Returns the MAX_STORE_BYTES at which `fill` leaves room to grow, as a setting and as a remedy."""
@@ -383,9 +403,14 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
         return setting, remedy
 
     setting, remedy = room_for(needed_fill)
+    exposed = describe_prefixes(outlook.exposed)
     # A node doesn't start if MAX_VALUE_BYTES is set to more than MAX_STORE_BYTES.
-    if needed_fill(store_bytes) >= 1 or (facts.over_limit and value_bytes > store_bytes):
+    is_too_small = outlook.fixed_room_fill >= 1 or (facts.over_limit and value_bytes > store_bytes)
+    may_be_cache_that_overflows = exposed and not are_spared and are_many(kept.keys, kept.size)
+    if is_too_small or (needed_fill(store_bytes) >= 1 and not may_be_cache_that_overflows):
         yield _Advice(wrong("size", f"{usage}: {remedy}"), setting)
+    elif needed_fill(store_bytes) >= 1:
+        yield _Advice(unknown("size", f"{usage}: are the {exposed} a cache? Then go on. Otherwise, {remedy}"))
     elif needed_fill(store_bytes) >= WARN_FROM:
         yield _Advice(warning("size", f"{usage}: for room to grow, {remedy}"))
     elif total.fill(store_bytes) >= 1:
@@ -396,6 +421,20 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
         yield _Advice(warning("size", f"{usage}: so that a growing cache evicts none, {remedy}"))
     else:
         yield _Advice(ok("size", usage))
+    yield from _check_large_kinds(outlook, overflows=total.fill(store_bytes) >= 1)
+
+
+def _check_large_kinds(outlook: Outlook, overflows: bool) -> Iterator[_Advice]:
+    """Names the keys that a full map evicts. They may be sessions, so their growing neighbours make a condition."""
+    if not outlook.exposed:
+        return
+    exposed = describe_prefixes(outlook.exposed)
+    rule = f"a full map evicts the {exposed}, because their kind is large"
+    if overflows or len(outlook.exposed) + len(outlook.large_fixed) > 1:
+        remedy = "if sessions are among them, begin their keys with 'session:', or list the cache in CACHE_PREFIXES"
+        yield _Advice(warning("eviction", f"{rule}: {remedy}"), condition=f"the {exposed} are a cache")
+    else:
+        yield _Advice(ok("eviction", rule))
 
 
 def _pod_memory(store_bytes: int, value_bytes: int, entry_bytes: int) -> str:
@@ -433,8 +472,9 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     may_be_cache = (is_many and is_large_share) or ((is_many or is_large_share) and not theirs)
     crowding = ""
     if is_many and keys < all_keys:
-        crowding = "; a growing cache then evicts idle sessions too, so leave room, or use CACHE_PREFIXES instead"
+        crowding = "; with allkeys-lru, a growing cache evicts idle sessions too, so prefer TTLs or CACHE_PREFIXES"
     setting = f"EVICTION_POLICY={ALLKEYS_LRU.name}"
+    remedy = f"give them TTLs, or set {setting}{crowding}"
     question = "may they be lost? They are gone when all pods stop. If they must last, keep them on Redis"
     if POLICIES[settings.eviction_policy].evicts_all:
         level = ok if is_disposable and not crowding else warning
@@ -442,9 +482,12 @@ def _check_eviction(facts: Facts, settings: Settings) -> Iterator[_Advice]:
     elif settings.cache_prefixes and (is_likely_cache or may_be_cache):
         yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, add their prefix to CACHE_PREFIXES"))
     elif is_likely_cache:
-        yield _Advice(wrong("TTLs", f"{found}; they can fill the map: set {setting}{crowding}"), setting)
+        yield _Advice(
+            wrong("TTLs", f"{found}; their writes fail once they fill the map: {remedy}"),
+            setting,
+        )
     elif may_be_cache:
-        yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, set {setting}{crowding}"))
+        yield _Advice(unknown("TTLs", f"{found}: {question}. If they are a cache, {remedy}"))
     else:
         level = unknown if has_aof else warning
         yield _Advice(level("TTLs", f"{found}: {question}. Otherwise go on; a full map doesn't evict them"))

@@ -9,7 +9,7 @@ from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.reports.copy_time import CopyTime
 from gossip.frontends.http.reports.problems import ProblemHistory
-from gossip.frontends.http.reports.store_warning import store_warning
+from gossip.frontends.http.reports.store_warning import StoreWarning
 from gossip.input.flag_types import MistypedFlags
 from gossip.keyspace.layer import KeyspaceLayer
 from gossip.net.http.streaming import Streamer
@@ -46,6 +46,7 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         self._mistyped_flags = MistypedFlags(self.storage.store)
         self._copy_time = CopyTime(self.context, self.storage.store, self.sync.peers.stats)
+        self._store_warning = StoreWarning(self.storage.store, self.context.now)
         self.history = ProblemHistory(self.context)
         self._logged: set[str] = set()
         """The log messages of the problems that have lasted since they were logged."""
@@ -56,7 +57,9 @@ class NodeStatus:
         self._expiries = self.find_expiries()
         note_expiries(self._expiries)
         self._copy_time.check(self.sync.bootstrap.is_ready)
-        self._log_once("the map is nearly full", store_warning(self.storage.store))
+        self._log_once("the map is nearly full", self._store_warning.check())
+        if self.storage.store.census.evicted_unprotected:
+            self._log_once("values outside CACHE_PREFIXES are evicted", self.keyspace.protection.warning)
         self._log_once("peers differ", self._difference_warning())
         if self.sync.bootstrap.reads.is_open:
             self._mistyped_flags.log_new()
@@ -79,7 +82,7 @@ class NodeStatus:
         """Returns all that the node warns about now."""
         changing = [
             NodeWarning("memory", self.context.memory_limit.warning),
-            NodeWarning("store", store_warning(self.storage.store)),
+            NodeWarning("store", self._store_warning.check()),
             NodeWarning("sessions", self.keyspace.protection.warning),
             NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
             NodeWarning("sessions", self.storage.store.cache.sparing.warning),

@@ -1,33 +1,71 @@
-"""The warning that values which can't be evicted fill a node's store, for the log, the doctor and the status page."""
+"""The warning that fixed values (`gossip.store.retention.kinds`) nearly fill their room in a node's store.
 
+The log, the doctor and the status page show it, and the alert GossipcarStoreNearlyFull has the same condition. A full
+cache is healthy, because LRU eviction frees its space, and so are kept values, because their pool is bounded.
+"""
+
+import math
+import threading
+from collections.abc import Callable, Iterator
+
+from gossip.clock import MonotonicSeconds
 from gossip.observability.near_limit import WARN_FROM
+from gossip.store.keys.prefixes import describe_prefixes
+from gossip.store.keys.usage import Usage, walk_usage
+from gossip.store.retention.fixed_room import fixed_room_fill
 from gossip.store.store import Store
 
-_NEARLY_FULL = 0.9
-"""Fraction of the store's capacity from which the store is nearly full."""
-_SQUEEZING = 0.25
-"""Fraction of the store's capacity from which values that can't be evicted squeeze the others out, as in the alert
-GossipcarSessionsAtRisk."""
+_STEP_KEYS, _STEP_SECONDS = 2_000, 1.0
+"""While the warning lasts, a walk measures this many keys at this interval, which takes 1 % of a core."""
+_WALK_PAUSE_SECONDS = 300.0
+_NAMED_SHARE = 1 / 10
+"""The fraction of the map from which a prefix's fixed values are named."""
 
 
-def store_warning(store: Store) -> str:
-    """Returns a sentence if values that can't be evicted nearly fill the store, or leave little room for the evictable
-    values of a store that is nearly full; otherwise an empty string.
+def fixed_room_fill_of(store: Store) -> float:
+    """Returns the fraction of their room that a store's fixed values take."""
+    fixed, small_kinds = store.capacity.fixed_fill(), store.small_kinds
+    return fixed_room_fill(fixed, small_kinds.unclaimed, small_kinds.reserve) if small_kinds.is_enabled else fixed
 
-    A full cache is healthy, because LRU eviction frees its space. If keys are named like sessions, another warning
-    says when their room runs out.
-    """
-    used = store.capacity.unevictable_fill()
-    has_sessions = store.cache.sparing.fill > 0
-    problem = f"values that can't be evicted take {used:.0%} of the map"
-    if store.cache_prefixes:
-        if used >= WARN_FROM:
-            advice = "delete keys, such as cache keys from before you set CACHE_PREFIXES, or raise MAX_STORE_BYTES"
-            return f"{problem}, and writes fail at 100%: {advice} on all nodes"
-    elif used >= _NEARLY_FULL:
-        advice = "list your cache in CACHE_PREFIXES, give Redis keys TTLs, delete keys, or raise MAX_STORE_BYTES"
-        return f"{problem}: {advice} on all nodes"
-    elif used > _SQUEEZING and store.capacity.fill() > WARN_FROM and store.cache.count and not has_sessions:
-        effect = "so sessions and cached values are pushed out when the map is full"
-        return f"{problem}, {effect}: see docs/runbook.md#gossipcarsessionsatrisk"
-    return ""
+
+class StoreWarning:
+    """Words the warning, and finds the prefixes that it names. Thread-safe."""
+
+    def __init__(self, store: Store, now: Callable[[], MonotonicSeconds]) -> None:
+        self._store = store
+        self._now = now
+        self._lock = threading.Lock()
+        self._walk: Iterator[Usage] | None = None
+        self._next_step: MonotonicSeconds = -math.inf
+        self._prefixes: list[str] = []
+
+    def check(self) -> str:
+        """Returns a sentence with its remedy, or an empty string if all is well. Takes up to some milliseconds."""
+        store, fill = self._store, fixed_room_fill_of(self._store)
+        with self._lock:
+            if fill <= WARN_FROM:
+                self._walk, self._next_step, self._prefixes = None, -math.inf, []
+                return ""
+            if self._now() >= self._next_step:
+                self._continue_walk()
+            culprits = f", above all {describe_prefixes(self._prefixes)}" if self._prefixes else ""
+        if store.cache_prefixes:
+            remedy = "delete keys, such as cache keys from before you set CACHE_PREFIXES"
+        else:
+            remedy = "if they are a cache, write them with TTLs through the Redis port, or list them in CACHE_PREFIXES"
+            remedy += "; otherwise delete keys"
+        return (
+            f"values that can't be evicted take {store.capacity.fixed_fill():.0%} of the map{culprits}; that is "
+            f"{min(fill, 1):.0%} of their room, and their writes fail at 100%: {remedy}, or raise MAX_STORE_BYTES on "
+            "all nodes"
+        )
+
+    def _continue_walk(self) -> None:
+        """Measures some more keys. They come in the order of their hashes, so the first step is a fair sample."""
+        self._walk = self._walk or walk_usage(self._store, _STEP_KEYS)
+        usage = next(self._walk)
+        if usage.is_complete:
+            self._walk = None
+        self._next_step = self._now() + (_WALK_PAUSE_SECONDS if usage.is_complete else _STEP_SECONDS)
+        least = _NAMED_SHARE * usage.total.size / self._store.capacity.fill() if usage.total.size else 0
+        self._prefixes = [group.prefix.decode() for group in usage.prefixes if group.fixed_size > least]

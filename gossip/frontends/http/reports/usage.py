@@ -41,7 +41,7 @@ _walks = _SharedWalks()
 def report_usage(services: ApiServices, request: Request) -> Response:
     """Returns JSON with the map's totals, its largest key prefixes, and the keys with the largest values."""
     services.executor.await_access(READ, is_slow=True)
-    total, prefixes, largest = _walks.measure(services.store)
+    total, prefixes, largest, _ = _walks.measure(services.store)
     request.acquire_memory(max_json_bytes(keys=[large.key for large in largest]))
     return json_response(
         {
@@ -57,4 +57,9 @@ def report_usage(services: ApiServices, request: Request) -> Response:
 
 
 def _totals(group: KeyTotals) -> dict[str, Any]:
-    return {"keys": group.keys, "bytes": group.size, "unevictableBytes": group.unevictable_size}
+    return {
+        "keys": group.keys,
+        "bytes": group.size,
+        "unevictableBytes": group.unevictable_size,
+        "keptBytes": group.kept_size,
+    }

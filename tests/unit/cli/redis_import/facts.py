@@ -1,6 +1,6 @@
 """Made-up facts about a Redis server, and the lines of the verdict on them."""
 
-from gossip.cli.redis_import.check.facts import Facts, KeyGroup, Kind
+from gossip.cli.redis_import.check.facts import Facts, Kind, StoredGroup
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.config.settings import load_settings
 from gossip.store.entries.value_types import STRING
@@ -21,7 +21,7 @@ def server(
     )
     for has_ttl, is_cache_key, keys in ((True, False, sessions), (False, False, lasting), (False, True, cached)):
         if keys:
-            facts.stored[Kind(STRING, has_ttl, is_cache_key)] = KeyGroup(keys, keys * key_bytes)
+            facts.stored[Kind(STRING, has_ttl, is_cache_key)] = StoredGroup(keys, keys * key_bytes)
     return facts
 
 

@@ -44,10 +44,8 @@ def test_prefix_of_a_cache_beside_sessions_is_advised_only_if_it_has_no_ttls(dat
     assert advice(databases) == [SPARED]
 
 
-def test_prefix_of_a_cache_is_advised_if_no_key_is_named_like_a_session():
-    assert advice(["", "token:a1 cache:menu"]) == [
-        Like("warning no key is named like a session, ... CACHE_PREFIXES=db1:cache: ... default EVICTION_POLICY")
-    ]
+def test_cache_with_ttls_needs_no_prefix_even_if_no_key_is_named_like_a_session():
+    assert advice(["", "token:a1 cache:menu"]) == []
 
 
 @pytest.mark.parametrize(

@@ -116,8 +116,8 @@ def test_read_in_a_partition_brings_back_no_value_whose_successor_was_evicted():
     assert [kept(store, [page, *sessions]) for store in (here, there)] == [sessions] * 2
 
 
-@pytest.mark.parametrize(("sessions", "warns"), [(0, True), (40, False), (60, True)])
-def test_node_warns_of_log_outs_only_if_an_evicted_value_may_be_a_session(sessions, warns):
+@pytest.mark.parametrize(("sessions", "warns"), [(0, False), (40, False), (60, True)])
+def test_node_warns_of_log_outs_only_if_it_has_evicted_a_session(sessions, warns):
     store = make_store(1, SMALL)
     with_ttl = encode_attributes(store.clock.wall() + 3600 * MICROS, flags=0)
     write(store, b"sess:", sessions, with_ttl)
