@@ -322,7 +322,7 @@ tests:
               summary: small has a hit rate of only 40%
               description: It evicts values in LRU order. A higher MAX_STORE_BYTES would raise the hit rate.
               runbook_url: docs/runbook.md#gossipcarcachetoosmall
-  - name: a cache that is about to evict, and a map whose CACHE_PREFIXES don't protect all values yet
+  - name: a cache that is about to evict, values that CACHE_PREFIXES doesn't protect yet, and memcached's values
     interval: 5m
     input_series:
       - {series: 'gossipcar_store_fill_ratio{job="cache"}', values: 0.85x30}
@@ -335,6 +335,10 @@ tests:
       - {series: 'gossipcar_cache_evictions_total{job="unprotected"}', values: 0x30}
       - {series: 'gossipcar_cache_session_fill_ratio{job="unprotected"}', values: 0x30}
       - {series: 'gossipcar_cache_unprotected_entries{job="unprotected"}', values: 5x30}
+      - {series: 'gossipcar_store_fill_ratio{job="memcached"}', values: 1x30}
+      - {series: 'gossipcar_cache_unprotected_entries{job="memcached"}', values: 5x30}
+      - {series: 'gossipcar_memcached_command_duration_seconds_count{job="memcached"}', values: 5x30}
+      - {series: 'gossipcar_redis_command_duration_seconds_count{job="memcached"}', values: 0x30}
     alert_rule_test:
       - alertname: GossipcarSessionsAtRisk
         eval_time: 45m

@@ -87,7 +87,7 @@ def test_growing_hash_warns_from_80_percent_of_its_limit(scale: int, tmp_path: P
 
 @pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.release)])
 def test_keys_without_a_ttl_raise_an_alert_before_they_are_refused(scale: int, tmp_path: Path) -> None:
-    """The sessions have an unknown name, and take 10 % of the map. The pages take 55 %, then 70 %, then all they may."""
+    """The sessions have an unknown name, and take 10 % of the map. The pages take 55 %, then 70 %, then the rest."""
     size, value = f"--max-store-bytes={400_000 * scale}", b"x" * 380
     sessions = [f"visitor:{number:06}" for number in range(100 * scale)]
     with cluster([["--redis-port=0", size]] * 3) as nodes, connected(nodes[0].redis_port) as redis:
@@ -233,7 +233,7 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
 
         with socket.create_connection(("127.0.0.1", node.memcached_port), 60) as memcached:
             for _ in range(2):  # the first command is in the metrics when the second is answered
-                memcached.sendall(b"set session:memcached 0 600 1\r\n1\r\n")
+                memcached.sendall(b"set session:memcached 1 600 1\r\n1\r\n")
                 assert memcached.recv(100) == b"STORED\r\n"
         assert_counts(sessions=0, nearly_full=1)
         write("page:", 50)
@@ -245,10 +245,9 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
         assert_alerts(tmp_path, empty, samples([node]), {"GossipcarWritesRefused": 1})
 
 
-def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tmp_path: Path) -> None:
+def test_sessions_are_at_risk_until_the_old_sessions_are_protected(tmp_path: Path) -> None:
     """The old sessions take 90 % of the map, which is too much to protect, and then under 50 %."""
     flags = "--redis-port=0", "--max-store-bytes=1M", "--cache-prefixes=page:"
-    alerts = "GossipcarSessionsAtRisk", "GossipcarSessionsDropped"
     with RunningNode(*flags[:2]) as old, connected(old.redis_port) as redis:
         redis.pipeline([("SETEX", f"session:{n}", 86_400, bytes(10_000)) for n in range(90)])
         with RunningNode(*flags, peers_flag([old.peer_port])) as node, connected(node.redis_port) as new_redis:
@@ -260,12 +259,13 @@ def test_warnings_about_sessions_stay_on_until_the_old_sessions_are_protected(tm
             new_redis.pipeline([("SET", f"page:{n}", bytes(10_000)) for n in range(12)])
             wait_until(lambda: "it drops cached values and sessions" in node.log, what="the warning about evictions")
             assert_alerts(tmp_path, before, samples([node]), {"GossipcarSessionsDropped": 1})
+            wait_until(lambda: "values outside CACHE_PREFIXES are evicted" in node.log, what="the warning")
 
             new_redis.ask("DEL", *(f"session:{n}" for n in range(50)))
             wait_until(lambda: node.stats()["unprotectedEntries"] == "0", 60, "the protection")
             new_redis.pipeline([("SADD", f"page:tag:{n}", bytes(10_000)) for n in range(100)])
             assert new_redis.ask("EXISTS", *(f"session:{n}" for n in range(90))) == 40
-            assert_alerts(tmp_path, before, samples([node]), dict.fromkeys(alerts, 0))
+            assert_alerts(tmp_path, before, samples([node]), {"GossipcarSessionsAtRisk": 0})
             wait_until(lambda: "cache tags are evicted" in node.log, what="the warning about tags")
             report = doctor_at(node, *flags)
             assert report.about("sessions")[0].startswith("ok sessions: ")

@@ -216,6 +216,6 @@ def test_full_map_has_the_doctors_warning_and_counts_refused_writes(browser: Bro
         browser.wait_for_text("#warnings", f"Warning: {warning}")
         assert browser.texts(".facts .problem dt") == ["Writes refused, map full"]
         assert browser.text(".facts .problem dd").startswith("1 so far (http; last ")
-        assert re.search(r"Refused within an hour\s*about 1 without a prefix", browser.text("#store-facts"))
+        assert browser.texts("#store-facts dd")[-1] == "about 1 without a prefix"
         assert f"warning  store: {warning}" in run(["doctor", "--url", node.url], {})[1].decode()
         wait_until(lambda: f'msg="the map is nearly full" problem="{warning}' in node.log)

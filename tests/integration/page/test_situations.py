@@ -145,6 +145,13 @@ def crawled(pods: Pods, session: str = "visitor") -> None:
             assert client.ask("SET", f"cache/{page}", "x" * 1000, "EX", 86400) == "+OK"
 
 
+def crowded(pods: Pods) -> None:
+    with connected(pods.running[2].redis_port) as client:
+        for user in range(150):
+            assert client.ask("SET", f"session:{user}", "x" * 1000, "EX", 86400) == "+OK"
+        assert client.ask("DEL", *(f"session:{user}" for user in range(150))) < 150
+
+
 class Truth(NamedTuple):
     """What all four must show."""
 
@@ -178,7 +185,8 @@ SITUATIONS: dict[str, tuple[Callable[[Pods], None], list[str], Truth]] = {
     "killed again": (killed_again, [], Truth(ONE_SILENT, (1,), (), NOT_REACHABLE)),
     "full cache": (crawled, [SMALL, "--cache-prefixes=cache/"], Truth("All 2 peers in sync")),
     "spared session": (lambda pods: crawled(pods, "session:8f3a"), [SMALL], Truth("All 2 peers in sync")),
-    "full map without prefixes": (crawled, [SMALL], Truth("All 2 peers in sync", warning="the full map has evicted")),
+    "full map without prefixes": (crawled, [SMALL], Truth("All 2 peers in sync")),
+    "evicted sessions": (crowded, [SMALL], Truth("All 2 peers in sync", warning="the full map has evicted")),
 }  # fmt: skip
 
 
@@ -250,5 +258,10 @@ def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: Exi
     eventually(check_page)
     eventually(check_doctor)
     assert ("of their room" in browser.text("#store-facts")) == (situation == "spared session")
+    facts = dict(zip(browser.texts("#store-facts dt"), browser.texts("#store-facts dd"), strict=True))
+    assert (facts["Sessions evicted"] == "0") == (situation != "evicted sessions")
+    if SMALL in flags:
+        prefix = "session:" if situation == "evicted sessions" else "cache/"
+        assert facts["Evicted within an hour"] == f"about {facts['LRU evictions']} under “{prefix}”"
     if situation == "back":
         assert re.search(r"\(peer not reachable.*; last (just now|.* ago)\)", browser.text("#replication-facts"))

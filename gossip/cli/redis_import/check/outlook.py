@@ -4,6 +4,7 @@ A node decides at each write, but a survey sees only totals. Where that matters,
 
 - Redis tells only what is left of a TTL. So keys that differ in nothing else count as one kind, with their longest TTL.
 - A kind counts as kept only if it fits into the part of the pool that all kinds may use, after the smaller kinds.
+- The keys without a TTL have to leave room for all small kinds, because these may have been kept first.
 """
 
 from collections import defaultdict
@@ -14,7 +15,7 @@ from typing import NamedTuple
 from gossip.cli.redis_import.check.facts import Kind, StoredGroup
 from gossip.store.retention.fixed_room import fixed_room_fill
 from gossip.store.retention.kinds import LARGE_SHARE, broad_kind
-from gossip.store.retention.small_kinds import NARROW_PART_OF_POOL, pool_share, reserve_share
+from gossip.store.retention.small_kinds import MAX_POOL_SHARE, NARROW_PART_OF_POOL, pool_share, reserve_share
 from gossip.store.retention.sparing import session_allowance
 
 
@@ -62,7 +63,8 @@ def predict(stored: Mapping[Kind, StoredGroup], shares: Mapping[Kind, float]) ->
 
     large_fixed = [each for each in lasting if each.share > LARGE_SHARE]
     reserve = reserve_share(max(0.0, sum(shares.values()) - sum(each.share for each in large_fixed)))
-    unclaimed = 1 - fixed - kept_share - min(sessions, session_allowance(fixed))
+    may_be_kept = min(MAX_POOL_SHARE, sum(each.share for each in expiring if each.share <= LARGE_SHARE))
+    unclaimed = 1 - fixed - may_be_kept - min(sessions, session_allowance(fixed))
     return Outlook(
         frozenset(kept), _prefixes(exposed), _prefixes(large_fixed), fixed_room_fill(fixed, unclaimed, reserve)
     )

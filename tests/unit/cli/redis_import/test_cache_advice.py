@@ -68,7 +68,13 @@ def test_no_prefix_is_advised_for_a_cache_that_is_mixed_with_sessions(names):
         (28, 5, 0, "warning", "evicts none, set MAX_STORE_BYTES=96Mi"),
         (28, 900, 0, "warning", "for room to grow, set MAX_STORE_BYTES=96Mi"),
         (40, 900, 0, "wrong", "sessions take 63%, and are spared below 50%: set MAX_STORE_BYTES=128Mi"),
-        (20, 900, 45, "wrong", "sessions take 31%, and are spared below 20%: set MAX_STORE_BYTES=96Mi"),
+        (
+            20,
+            900,
+            45,
+            "wrong",
+            "sessions take 31%, and are spared below 20%; keys without a TTL take 104% .*: set MAX_STORE_BYTES=128Mi",
+        ),
     ],
 )
 def test_beside_a_cache_only_the_sessions_have_to_fit_into_their_room(sessions, cached, lasting, level, ending):

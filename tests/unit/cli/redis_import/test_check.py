@@ -6,7 +6,7 @@ import re
 import pytest
 
 from gossip.cli.redis_import.check import commands
-from gossip.cli.redis_import.check.facts import KeyGroup, Kind
+from gossip.cli.redis_import.check.facts import KeyGroup, Kind, StoredGroup
 from gossip.cli.redis_import.check.survey import parse_calls
 from gossip.cli.redis_import.check.verdict import judge
 from gossip.cli.redis_import.keys import Key, Obstacle
@@ -32,6 +32,7 @@ def test_session_store_fits_and_the_report_names_the_settings():
         Like("ok       commands: none that Gossipcar lacks ... (3 days ago) ..."),
         Like("ok       writes: under 1 per second, ... (3 days ago): ... 4m of CPU ..."),
         "ok       size: 318,000 bytes in 1,000 keys, 30% of the map",
+        Like("ok       eviction: ... keys without a prefix, ..."),
         "ok       TTLs: all keys have one",
         "fits with these settings",
     ]
@@ -65,7 +66,7 @@ def test_refused_command_does_not_fit(name):
 
 def test_sorted_sets_fit_with_a_warning_about_queues():
     empty_queue, without_statistics = server(calls={"zadd": 5, "zrangebyscore": 900, "zrem": 5}), server(calls=None)
-    without_statistics.stored[Kind(SORTED_SET, True)] = KeyGroup(1, 100)
+    without_statistics.stored[Kind(SORTED_SET, True)] = StoredGroup(1, 100)
     assert outcome(empty_queue) == FITS
     for facts in empty_queue, without_statistics:
         assert about("queues", facts) == [Like("warning clients use sorted sets; ... queue ...")]
@@ -289,7 +290,7 @@ def test_workload_fits_with_the_advised_settings(seed):
 
     def check(environ):
         facts, limit = server(**workload), load_settings({}, environ).max_value_bytes
-        facts.stored[Kind(STRING, True)].add(None, largest)
+        facts.stored[Kind(STRING, True)].add(Key(0, b"largest", "string", 1), largest)
         if largest >= 0.8 * limit:
             facts.near_limit, facts.over_limit = KeyGroup(1, 0, None, largest), int(largest > limit)
         return outcome(facts, **environ)

@@ -15,13 +15,13 @@ FITS = (0, "fits with these settings")
 
 
 def source(*groups):
-    """Returns the facts for groups of (prefix, percent of a map of 1 MB, longest TTL). The TTLs have partly run down."""
+    """Returns the facts for groups of (prefix, percent of a map of 1 MB, longest TTL). The TTLs have run down."""
     facts = server(sessions=0)
     for prefix, percent, ttl in groups:
-        keys = 5 * percent
+        keys = 10 * percent
         for number in range(keys):
             key = Key(0, b"%b%08x" % (prefix, number), "string", ttl and ttl * (number + 1) // keys)
-            count_key(facts, key, 1970, 2**20, lambda _: VOLATILE_LRU)
+            count_key(facts, key, 970, 2**20, lambda _: VOLATILE_LRU)
     return facts
 
 
@@ -53,7 +53,7 @@ def test_small_kinds_that_together_exceed_the_pool_are_named():
     [
         ([], (1, Like("does not fit ... MAX_STORE_BYTES=64Mi"))),
         ([(b"session:", 1, DAY)], (1, Like("does not fit ... MAX_STORE_BYTES=64Mi"))),
-        ([(b"lock:", 11, MINUTE), (b"a:", 10, 30 * DAY)], (4, "unknown whether it fits, because of: size")),
+        ([(b"lock:", 11, MINUTE)], (4, "unknown whether it fits, because of: size")),
         ([(b"session:", 25, DAY)], (0, Like("fits ... only if the keys under 'data:' are a cache"))),
     ],
 )
