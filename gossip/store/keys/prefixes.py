@@ -6,12 +6,12 @@ part of a name such as `dark-mode` in `flags/dark-mode`.
 """
 
 import re
-from collections.abc import Iterable
 
 from gossip.store.keys.databases import database_prefix
 
-_WORD = rb"(?![A-Za-z0-9]{17})(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*[0-9]{0,2}|[A-Z]+|[0-9]{1,2})"
-"""Matches a word that doesn't look like an ID: up to 16 letters in one case or in camel case, or a tiny number."""
+_WORD = rb"(?![A-Za-z0-9]{17}|[0-9A-Fa-f]{8})(?:[A-Z]?[a-z]+(?:[A-Z][a-z]{2,})*[0-9]{0,2}|[A-Z]+|[0-9]{1,2})"
+"""Matches a word that doesn't look like an ID: up to 16 letters in one case or in camel case, or a tiny number.
+Eight hex digits may begin a UUID."""
 _SEPARATORS = rb":/|._{}#-"
 _NAME = rb"(?<=[A-Za-z][:/|])[A-Za-z]{1,16}[0-9]{0,2}(?:[._-][A-Za-z]{1,16}[0-9]{0,2})+\Z"
 """Matches the last segment of a path, if it consists of several words and has no ID."""
@@ -22,7 +22,6 @@ _PREFIX = re.compile(
 )
 """Matches the first one or two words of a key, each with its separators, if another word follows."""
 _FIRST_WORD = re.compile(rb"(?::[0-9]{1,2}:)?[^A-Za-z0-9]*[A-Za-z0-9]*[^A-Za-z0-9]*")
-_MAX_DESCRIBED = 3
 
 
 def key_prefix(key: bytes) -> bytes:
@@ -40,17 +39,3 @@ def first_word_of(prefix: bytes) -> bytes:
     match = _FIRST_WORD.match(prefix, len(database_prefix(prefix)))
     assert match, "each part of the pattern is optional"
     return prefix[: match.end()]
-
-
-def describe_prefixes(prefixes: Iterable[str | None]) -> str:
-    """Returns words such as `keys under 'page:' and keys without a prefix`. None stands for other prefixes."""
-    distinct = [*dict.fromkeys(prefixes)]
-    parts = [describe_prefix(prefix) for prefix in distinct[:_MAX_DESCRIBED] if prefix is not None]
-    return " and ".join(parts + [describe_prefix(None)] * (len(parts) < len(distinct)))
-
-
-def describe_prefix(prefix: str | None) -> str:
-    """Returns the words for the keys of a prefix. None stands for other prefixes."""
-    if prefix is None:
-        return "other keys"
-    return f"keys under {prefix!r}" if prefix else "keys without a prefix"

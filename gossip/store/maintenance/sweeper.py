@@ -7,7 +7,7 @@ from collections.abc import Callable
 from gossip.clock import MICROS, MonotonicSeconds
 from gossip.container.allocator import release_free_memory
 from gossip.observability import near_limit
-from gossip.store.keys.prefixes import describe_prefixes
+from gossip.parsing.prefix_names import describe_prefixes
 from gossip.store.store import Store
 from gossip.threads import Daemon, Threads
 

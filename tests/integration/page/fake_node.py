@@ -58,7 +58,7 @@ class FakeNode:
             "mapSince": "2027-01-14T08:00:00Z",
             "fill": "0.1254", "subscriptions": 3, "nMessagesPublished": 1500, "nAtomicCommands": 0,
             "failedAtomicCommands": "", "atomicFallbacks": "",
-            "nStrangerReqs": 0, "nearLimits": "", "evictionPolicy": "volatile-lru",
+            "nStrangerReqs": 0, "nearLimits": "", "nSessionEvictions": 0, "evictionPolicy": "volatile-lru",
             "version": "1.2.3", "cluster": "cars",
         }  # fmt: skip
         self.url = ""

@@ -25,10 +25,10 @@ from gossip.config.settings import Settings
 from gossip.frontends.redis.command_table import RUNS_SCRIPT
 from gossip.keyspace.policy import ALLKEYS_LRU, CACHED, POLICIES, PROTECTED, EvictionPolicy
 from gossip.observability.near_limit import WARN_FROM
+from gossip.parsing.prefix_names import describe_prefixes
 from gossip.parsing.units import format_size
 from gossip.store.entries.attributes import flags_of
 from gossip.store.entries.value_types import SORTED_SET
-from gossip.store.keys.prefixes import describe_prefixes
 from gossip.store.retention.capacity import CACHE_OVERHEAD, ENTRY_OVERHEAD
 from gossip.store.retention.sparing import session_allowance, spares_sessions
 from gossip.store.table import StoreLimits

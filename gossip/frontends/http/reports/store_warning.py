@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 
 from gossip.clock import MonotonicSeconds
 from gossip.observability.near_limit import WARN_FROM
-from gossip.store.keys.prefixes import describe_prefixes
+from gossip.parsing.prefix_names import describe_prefixes
 from gossip.store.keys.usage import Usage, walk_usage
 from gossip.store.retention.fixed_room import fixed_room_fill
 from gossip.store.store import Store

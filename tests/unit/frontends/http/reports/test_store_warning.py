@@ -28,7 +28,7 @@ def test_map_that_counter_shards_nearly_fill_is_a_warning(counters: int, warning
             store.counters.add(b"likes:%d" % number, 1)
     exchange_between(peer, api.store)
     assert store_warnings(api) == warnings * [
-        Like("... take 92% of the map, ... 'likes:'; ... CACHE_PREFIXES, ... MAX_STORE_BYTES ...")
+        Like("... take 92% of the map, ... 'likes:'; ... CACHE_PREFIXES; ... MAX_STORE_BYTES ...")
     ]
 
 
