@@ -229,7 +229,7 @@ def test_with_cache_prefixes_only_the_other_values_raise_an_alert(tmp_path: Path
 
         write("session:", 85)
         assert_counts(sessions=0, nearly_full=1)
-        assert "take 85% of the map, above all keys under 'session:'" in doctor_at(node, *flags).about("store")[0]
+        assert "take 85% of the map, mainly keys under 'session:'" in doctor_at(node, *flags).about("store")[0]
 
         with socket.create_connection(("127.0.0.1", node.memcached_port), 60) as memcached:
             for _ in range(2):  # the first command is in the metrics when the second is answered

@@ -429,7 +429,7 @@ def _check_large_kinds(outlook: Outlook, overflows: bool) -> Iterator[_Advice]:
     if not outlook.exposed:
         return
     exposed = describe_prefixes(outlook.exposed)
-    rule = f"a full map evicts the {exposed}, because their kind is large"
+    rule = f"a full map may evict the {exposed}, because their kind is too large to keep"
     if overflows or len(outlook.exposed) + len(outlook.large_fixed) > 1:
         remedy = "if sessions are among them, begin their keys with 'session:', or list the cache in CACHE_PREFIXES"
         yield _Advice(warning("eviction", f"{rule}: {remedy}"), condition=f"the {exposed} are a cache")

@@ -48,7 +48,7 @@ class StoreWarning:
                 return ""
             if self._now() >= self._next_step:
                 self._continue_walk()
-            culprits = f", above all {describe_prefixes(self._prefixes)}" if self._prefixes else ""
+            culprits = f", mainly {describe_prefixes(self._prefixes)}" if self._prefixes else ""
         if store.cache_prefixes:
             remedy = "delete keys, such as cache keys from before you set CACHE_PREFIXES"
         else:
