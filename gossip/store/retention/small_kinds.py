@@ -19,7 +19,7 @@ Invariants:
   nodes of 0.16 don't evict a kept value either.
 - Kept stays kept: a write or a renewal leaves a kept value kept, unless it grows beyond the pool.
 - Sessions keep their room: a key that is named like a session is spared (`sparing.py`) instead of kept, and the pool
-  shrinks ahead of the sessions as they grow.
+  lies outside the sessions' room, or shrinks ahead of them as they grow.
 - No lock: the sizes are estimates anyway, and other nodes write meanwhile.
 """
 
@@ -33,16 +33,29 @@ from gossip.store.entries.entry import Entry
 from gossip.store.errors import KindTooLarge
 from gossip.store.keys.sessions import is_session_key
 from gossip.store.retention.capacity import Capacity, Writes
-from gossip.store.retention.kinds import COUNTER_TTL, Kind, Kinds, broad_kind, is_narrow, narrow_kind, ttl_of
+from gossip.store.retention.kinds import (
+    COUNTER_TTL,
+    LARGE_SHARE,
+    Kind,
+    Kinds,
+    broad_kind,
+    is_narrow,
+    narrow_kind,
+    ttl_of,
+)
 from gossip.store.retention.lru_index import LruIndex
-from gossip.store.retention.sparing import session_allowance
+from gossip.store.retention.sparing import MAX_SESSION_SHARE, session_allowance
 from gossip.store.table import Table
-
-MAX_POOL_SHARE = 3 / 8
-"""The largest fraction of the map that kept values take."""
 
 POOL_PART_OF_CACHE = 3 / 4
 """The fraction of the cache's room that kept values may take."""
+
+MAX_POOL_SHARE = POOL_PART_OF_CACHE * (1 - MAX_SESSION_SHARE)
+"""The largest fraction of the map that kept values take."""
+
+SIBLING_WEIGHT, MAX_SIBLING_SHARE = 1 / 4, MAX_POOL_SHARE / 2
+"""*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this
+weight, and make it large from this fraction of the map. At full weight, a few cached kinds would shut out a tiny one."""
 
 MIN_RELEASED_SHARE = 1 / 64
 """The fraction of the map from which outgrown values are worth a scan."""
@@ -59,8 +72,10 @@ _ALL: Kind = 0
 
 def pool_share(fixed_share: float, session_share: float) -> float:
     """Returns the fraction of the map that kept values may take, beside these shares of fixed values and sessions."""
-    session_room = min(2 * session_share, session_allowance(fixed_share))
-    return min(MAX_POOL_SHARE, POOL_PART_OF_CACHE * (1 - fixed_share - session_room))
+    left, allowance = 1 - fixed_share, session_allowance(fixed_share)
+    # Many fixed values leave the cache too little for one small kind. It may then borrow room that sessions don't need.
+    borrowed = min(LARGE_SHARE, POOL_PART_OF_CACHE * (left - min(2 * session_share, allowance)))
+    return max(borrowed, POOL_PART_OF_CACHE * (left - allowance))
 
 
 def reserve_share(other_share: float) -> float:
@@ -105,12 +120,14 @@ class SmallKinds:
         return True
 
     def _room(self, broad: Kind, narrow: Kind, unstored: Unstored | None) -> float:
-        """Returns the demand up to which a narrow kind is small: the free pool, less the rest of its broad kind."""
+        """Returns the demand up to which a narrow kind is small."""
         kept = self._kinds.kept_sizes
         siblings = kept.get(broad, 0) - kept.get(narrow, 0)
         if unstored:
             siblings += unstored[broad] - unstored[narrow]
-        return self._free_bytes(unstored) - siblings
+        if siblings > MAX_SIBLING_SHARE * self._table.max_bytes:
+            return 0.0
+        return self._free_bytes(unstored) - SIBLING_WEIGHT * siblings
 
     def _stays_kept(self, key: bytes, length: int, unstored: Unstored | None) -> bool:
         old = self._table.find(key)
