@@ -53,9 +53,9 @@ POOL_PART_OF_CACHE = 3 / 4
 MAX_POOL_SHARE = POOL_PART_OF_CACHE * (1 - MAX_SESSION_SHARE)
 """The largest fraction of the map that kept values take."""
 
-SIBLING_WEIGHT, MAX_SIBLING_SHARE = 1 / 4, MAX_POOL_SHARE / 2
+SIBLING_WEIGHT, MAX_SIBLING_SHARE = 1 / 2, MAX_POOL_SHARE / 2
 """*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this
-weight, and make it large from this fraction of the map. At full weight, a few cached kinds would shut out a tiny one."""
+weight, and make it large from this fraction of the map. At full weight, a few caches would shut out a tiny kind."""
 
 MIN_RELEASED_SHARE = 1 / 64
 """The fraction of the map from which outgrown values are worth a scan."""

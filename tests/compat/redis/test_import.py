@@ -81,7 +81,7 @@ def test_imported_keys_equal_those_that_a_redis_client_writes(source, port, url,
         for record, expected in zip(map(json.loads, ours), map(json.loads, theirs), strict=True):
             assert record.pop("expiry", 0) == pytest.approx(expected.pop("expiry", 0), abs=300e6)
             assert record == expected
-        assert imported.stats()["cacheEntries"] == ("26" if policy == "allkeys-lru" else "14")
+        assert imported.stats()["cacheEntries"] == ("26" if policy == "allkeys-lru" else "0")  # all kinds are small
         assert at(imported, db=15).incr("expiring/number") == -6
         at(imported).flushall()
         assert run_command(imported.url, "keys") == (0, b"", "")

@@ -11,6 +11,7 @@ import pytest
 
 from gossip.cli.export_file import DamagedFile, read_batches
 from gossip.cli.file_lines import Input
+from gossip.keyspace.attributes import COLLECTION_FLAGS
 from tests.support.fakes import text_of
 from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
@@ -103,7 +104,7 @@ def test_export_of_0_6_imports_whole(policy, options):
     assert [entry.client_flags for entry in memcached] == [3, 4294967295, 0, 1, 0]
     assert [entry.lease_flags for entry in memcached] == [0, 0, 0, 2, 3]
     evictable = [entries[key].is_evictable for key in ("http/ttl", "mc:plain", "redis:ttl", "redis:plain", "redis:set")]
-    assert evictable == [False, True, True, policy == "allkeys-lru", policy == "allkeys-lru"]
+    assert evictable == [False, True, *[policy == "allkeys-lru"] * 3]
 
     with serving(api=api) as node, node.client() as client:
         assert client.ask("HGETALL", "redis:hash") == [b"tea", b"2", b"milk", b"1"]
@@ -139,8 +140,11 @@ def test_export_of_a_release_is_imported_whole(release):
     assert json.loads(text_of(api.post("/import?line=2", batch.lines)))["imported"] == KEYS[release]
     exported = text_of(api.post("/export", b"")).splitlines()
     for line, original in zip(exported, batch.lines.splitlines(), strict=True):
+        expected = json.loads(original)
+        if "expiry" in expected and expected.get("flags", COLLECTION_FLAGS) == COLLECTION_FLAGS:  # a small kind is kept
+            expected = {name: field for name, field in expected.items() if name not in ("evictable", "flags")}
         # A counter's total becomes a plain value, unless it is negative.
-        assert json.loads(line) | {"counter": None} == json.loads(original) | {"counter": None}
+        assert json.loads(line) | {"counter": None} == expected | {"counter": None}
 
 
 def test_sorted_set_of_an_export_keeps_its_scores():

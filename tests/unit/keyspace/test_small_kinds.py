@@ -8,6 +8,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.table import StoreLimits
 from tests.support.messages import Like
+from tests.support.nodes import wait_until
 from tests.support.scripts import needs_lupa
 from tests.unit.keyspace.cluster import Cluster
 from tests.unit.keyspace.converters import Nodes
@@ -90,9 +91,10 @@ def test_cache_with_countless_first_words_leaves_room_for_small_kinds():
 
 
 @pytest.mark.slow
-def test_many_kinds_of_cache_leave_named_sessions_their_half_and_are_never_refused():
+@pytest.mark.parametrize("without_ttl", [0, 30])
+def test_many_kinds_of_cache_leave_named_sessions_their_half_and_are_never_refused(without_ttl):
     with new_pod() as pod:
-        write(pod, "sess:{}", 1, "EX", 1200)
+        write(pod, "config:{}", without_ttl)
         assert [write(pod, f"{ttl}:{{}}", 15, "EX", 2**ttl) for ttl in range(5, 25)] == [15] * 20
         write(pod, "sess:{}", 49, "EX", 1200)
         assert write(pod, "page:{}", 200, "EX", 1200) == 200
@@ -164,6 +166,45 @@ def test_first_values_of_a_cache_become_evictable_when_it_has_outgrown_them(page
         assert {entry.expires_at for entry in entries} == {pod.api.wall() + 3600 * MICROS}
         assert (node.store.key_count, node.store.key_count - node.store.cache.count) == (pages + 3, kept_pages + 3)
         assert not node.store.small_kinds.needs_release
+
+
+@pytest.mark.slow
+def test_cache_of_many_small_kinds_is_released_once_it_has_turned_over():
+    words = [f"kind{letter}" for letter in "ghijklmnopqrstuvwxyz"]
+    with new_pod() as pod:
+        pod.redis.pipeline([("SETEX", f"{words[n % 20]}:{n}", 3600 * 2 ** (n % 5), VALUE) for n in range(400)])
+        kept_before = pod.api.store.capacity.kept_fill()
+        pod.api.node.keyspace.converter.tick()
+        wait_until(lambda: pod.api.store.capacity.kept_fill() == 0)
+        write(pod, "{:032x}", 10, "EX", 3600)
+        pod.redis.pipeline([("SETEX", f"{words[n % 20]}:{n}:2", 3600 * 2 ** (n % 5), VALUE) for n in range(200)])
+        assert (kept_before > 0.25, left(pod, "{:032x}", 10)) == (True, 10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("hours", "is_evictable"), [(1, True), (48, False)])
+def test_kind_is_small_again_some_time_after_a_flood(hours, is_evictable):
+    with new_pod() as pod:
+        write(pod, "visit:{}", 300, "EX", 30 * 86400)
+        pod.redis.ask("FLUSHDB")
+        pod.api.wall.now += hours * 3600 * MICROS
+        pod.api.store.remove_expired()
+        write(pod, "visit:{}", 1, "EX", 30 * 86400)
+        assert pod.api.store.get(b"visit:0").is_evictable == is_evictable
+
+
+@pytest.mark.slow
+def test_renewed_session_is_not_released_with_a_cache_that_has_a_longer_ttl():
+    nodes = Nodes(limits=LIMITS)
+    with Pod(nodes.first) as pod:
+        write(pod, "{:032x}", 5, "EX", 1200)
+        for _ in range(3):
+            nodes.advance(600 * MICROS)
+            pod.redis.pipeline([*(("EXPIRE", f"{n:032x}", 1200) for n in range(5)), ("WAIT", 2, 0)])
+        write(pod, "1{:040x}", 60, "EX", 3600)
+    nodes.tick(5)
+    assert (nodes.first.store.key_count, nodes.first.store.cache.count) == (65, 60)
+    assert not nodes.first.store.small_kinds.needs_release
 
 
 @pytest.mark.slow
