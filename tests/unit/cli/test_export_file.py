@@ -12,6 +12,7 @@ import pytest
 from gossip.cli.export_file import DamagedFile, read_batches
 from gossip.cli.file_lines import Input
 from gossip.keyspace.attributes import COLLECTION_FLAGS
+from gossip.store.keys.sessions import is_session_key
 from tests.support.fakes import text_of
 from tests.support.messages import Like
 from tests.unit.frontends.http.api import Api
@@ -141,7 +142,8 @@ def test_export_of_a_release_is_imported_whole(release):
     exported = text_of(api.post("/export", b"")).splitlines()
     for line, original in zip(exported, batch.lines.splitlines(), strict=True):
         expected = json.loads(original)
-        if "expiry" in expected and expected.get("flags", COLLECTION_FLAGS) == COLLECTION_FLAGS:  # a small kind is kept
+        is_from_redis = expected.get("flags", COLLECTION_FLAGS) == COLLECTION_FLAGS
+        if is_from_redis and "expiry" in expected and not is_session_key(expected["key"].encode()):  # it is kept now
             expected = {name: field for name, field in expected.items() if name not in ("evictable", "flags")}
         # A counter's total becomes a plain value, unless it is negative.
         assert json.loads(line) | {"counter": None} == expected | {"counter": None}
