@@ -381,7 +381,7 @@ class Settings:
     max_store_bytes: int = _setting(str(64 * _MIB), _size_type(1024, 1024 * _GIB),
         "Maximum size of all keys and values together, the same on all nodes")
     eviction_policy: str = _setting("volatile-lru", _EVICTION_POLICY,
-        "Which values of Redis clients a full map evicts: those with a TTL (volatile-lru), or all (allkeys-lru)")
+        "Which values of Redis clients a full map evicts: large kinds with a TTL (volatile-lru), or all (allkeys-lru)")
     cache_prefixes: tuple[str, ...] = _setting("", _CACHE_PREFIXES,
         "Keys that can be computed again: a full map evicts these, and no other values of Redis or HTTP clients")
     # Entries further ahead are refused, because one broken clock could block a key for years.

@@ -39,7 +39,7 @@ class Marker:
     def for_expiry(self, key: bytes, expires_at: UnixMicros, entry: Entry) -> Attributes:
         """Returns an entry's attributes with another expiry; 0 removes the TTL.
 
-        Only a value that gains a TTL is judged by its kind. Any other stays as it is, so that a renewal is one.
+        Only a value that gains a TTL is judged by its kind. Others keep their mark, so a renewal changes nothing else.
         """
         attributes = self.policy_of(key).with_expiry(entry, expires_at)
         if not self._small_kinds or entry.expires_at or entry.is_evictable or flags_of(attributes) is None:

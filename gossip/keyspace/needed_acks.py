@@ -11,12 +11,13 @@ With a number as the wait setting, deletes reserve nothing, so fills wait.
 A *renewal* only extends a TTL that has long to run (`gossip.store.retention.ttl`). A client that has chosen a number or
 `majority` has asked for its writes to outlast a failure, so its renewals wait.
 
-A *rewrite* is a Redis client's plain write of the bytes that its key has at this node, with a later expiry. Many
-frameworks rewrite the session in each page view. As an ordinary write at a cut-off pod, that would undo a log-out.
+A *rewrite* is a Redis client's plain write of the bytes that its key has at this node, with a TTL. Many frameworks
+rewrite the session in each page view, with a later expiry. As an ordinary write at a cut-off pod, that would undo a
+log-out.
 
 | wait setting | a rewrite is | because |
 | --- | --- | --- |
-| `all` | a TTL change for a session key, or else an ordinary write | as a TTL change, it loses to unacked writes |
+| `all` | a TTL change for a session key, or else an ordinary write | a TTL change also loses to unacked writes |
 | `majority` | an ordinary write that first reserves its key | a minority then stores nothing |
 | a number | an ordinary write | the node may lack any answered write |
 

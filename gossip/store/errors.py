@@ -22,9 +22,9 @@ class KindTooLarge(StoreFull):
     def __init__(self, key: bytes) -> None:
         super().__init__(
             key,
-            "the map is full for values like this one, which can't be evicted, and the rest is reserved for other "
-            "keys; write them with a TTL at the Redis port, list them in CACHE_PREFIXES, delete some, or raise "
-            "MAX_STORE_BYTES",
+            "the map is full for values like this one, which can't be evicted; its remaining space is reserved for "
+            "other keys: write such values with a TTL at the Redis port, list their prefix in CACHE_PREFIXES, delete "
+            "some, or raise MAX_STORE_BYTES",
         )
 
 

@@ -4,13 +4,13 @@ A value is in one of three groups:
 
 - a *cache entry*, which a full map may evict
 - a *kept* value: a Redis client's value with a TTL that is no cache entry, because its kind was small
-- a *fixed* value, which is never evicted: an HTTP client's, or one without a TTL
+- a *fixed* value, which is never evicted: an HTTP client's, or a Redis client's without a TTL
 
 A value has two kinds. Its *broad kind* is all values with a similar TTL and size. Its *narrow kind* is those among them
 whose keys begin with the same word. Fixed values have kinds of their own.
 
-A narrow kind's *demand* is what it would take if nothing were evicted. Twenty kinds of cached values each take a
-twentieth of a full map, as the sessions may. Only their demand tells them apart.
+A narrow kind's *demand* is what it would take if nothing were evicted. Twenty cached kinds and the sessions may each
+hold a twentieth of a full map, but only the cached kinds have more demand.
 
 Invariants:
 
@@ -36,8 +36,8 @@ LARGE_SHARE = 1 / 8
 """The fraction of the map from which a kind is *large*."""
 
 SAMPLES, SAMPLES_WITHOUT_TTL = 4_096, 32_768
-"""A value with a TTL, or without one, is always counted if so many like it fill the map. The second number is greater,
-so that a few sessions without a TTL already earn a reserve."""
+"""A value is always counted if it takes 1/`SAMPLES` of the map, or 1/`SAMPLES_WITHOUT_TTL` if it has no TTL. The second
+number is greater, so that a few sessions without a TTL already earn a reserve."""
 
 COUNTER_TTL = 2**60
 """Stands for the TTL of a counter that began without one. Its entries have no timestamp from which to measure it."""

@@ -9,8 +9,9 @@ Invariants:
 
 import random
 import threading
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from gossip.clock import MICROS, MonotonicMicros
 from gossip.observability.near_limit import REMEMBER_SECONDS
@@ -24,7 +25,7 @@ MAX_PREFIXES = 200
 MAX_LISTED = 10
 """The most prefixes that a report names."""
 MIN_PUBLIC_KEYS = 20
-"""Number of keys from which a first word is public. A rarer word may be a user's name, or the beginning of an ID."""
+"""Number of different keys from which a first word is public. A rarer word may be a user's name, or begin an ID."""
 
 _PERIODS = 6
 _PERIOD_MICROS = int(REMEMBER_SECONDS * MICROS / _PERIODS)
@@ -34,14 +35,20 @@ type PrefixCounts = list[tuple[str | None, int]]
 prefixes, the last item has their total under None."""
 
 
+class _Period(NamedTuple):
+    start: MonotonicMicros
+    counts: Counter[bytes | None]
+    witnesses: dict[bytes | None, set[int]]
+    """For each prefix in `counts`, the hashes of up to `MIN_PUBLIC_KEYS` different keys."""
+
+
 class RecentKeys:
     """The number of keys of each prefix that were added within an hour. Thread-safe."""
 
     def __init__(self, now: Callable[[], MonotonicMicros]) -> None:
         self._now = now
         self._lock = threading.Lock()
-        self._periods = deque[tuple[MonotonicMicros, Counter[bytes | None]]](maxlen=_PERIODS)
-        """The start and the counts of each period, the latest last."""
+        self._periods = deque[_Period](maxlen=_PERIODS)
         self._period_end: MonotonicMicros = 0
         self._exact_left = 0
         self._draw = random.Random(0).random
@@ -55,14 +62,17 @@ class RecentKeys:
         prefix = key_prefix(name) if name else None
         with self._lock:
             if not self._periods or now >= self._period_end:
-                self._periods.append((now, Counter()))
+                self._periods.append(_Period(now, Counter(), {}))
                 self._period_end, self._exact_left = now + _PERIOD_MICROS, EXACT_KEYS
-            _, counts = self._periods[-1]
+            _, counts, witnesses = self._periods[-1]
+            if len(hashes := witnesses.setdefault(prefix, set())) < MIN_PUBLIC_KEYS:
+                hashes.add(hash(name))
             counts[prefix] += 1 if self._exact_left > 0 else SAMPLE_STEP
             self._exact_left -= 1
             if len(counts) > MAX_PREFIXES:
                 for rare, _ in counts.most_common()[MAX_PREFIXES // 2 :]:
                     keys = counts.pop(rare)
+                    witnesses.pop(rare, None)
                     counts[None] += keys
 
     def add_all(self, keys: Iterable[bytes]) -> None:
@@ -72,24 +82,30 @@ class RecentKeys:
 
     def by_prefix(self) -> PrefixCounts:
         """Returns the counts for clients that may read the map."""
-        return _most_frequent(self._totals(), min_keys=1)
+        return _most_frequent(self._totals()[0])
 
     def by_first_word(self) -> PrefixCounts:
         """Returns the counts for anyone. They name only first words that many keys share."""
+        counts, witnesses = self._totals()
+        keys_by_word = defaultdict[bytes | None, set[int]](set)
+        for prefix, hashes in witnesses:
+            keys_by_word[prefix and first_word_of(prefix)] |= hashes
         words = Counter[bytes | None]()
-        for prefix, keys in self._totals().items():
-            words[prefix and first_word_of(prefix)] += keys
-        return _most_frequent(words, MIN_PUBLIC_KEYS)
+        for prefix, keys in counts.items():
+            word = prefix and first_word_of(prefix)
+            words[word if len(keys_by_word[word]) >= MIN_PUBLIC_KEYS else None] += keys
+        return _most_frequent(words)
 
-    def _totals(self) -> Counter[bytes | None]:
+    def _totals(self) -> tuple[Counter[bytes | None], list[tuple[bytes | None, frozenset[int]]]]:
+        """Returns the counts of the last hour, and the witnesses of each of its periods."""
         since = self._now() - _PERIODS * _PERIOD_MICROS
         with self._lock:
-            return sum((counts for start, counts in self._periods if start > since), Counter())
+            periods = [period for period in self._periods if period.start > since]
+            witnesses = [(prefix, frozenset(hashes)) for each in periods for prefix, hashes in each.witnesses.items()]
+            return sum((period.counts for period in periods), Counter()), witnesses
 
 
-def _most_frequent(counts: Counter[bytes | None], min_keys: int) -> PrefixCounts:
-    named = [
-        (prefix.decode(), keys) for prefix, keys in counts.most_common() if prefix is not None and keys >= min_keys
-    ]
+def _most_frequent(counts: Counter[bytes | None]) -> PrefixCounts:
+    named = [(prefix.decode(), keys) for prefix, keys in counts.most_common() if prefix is not None]
     others = counts.total() - sum(keys for _, keys in named[:MAX_LISTED])
     return [*named[:MAX_LISTED], *([(None, others)] if others else [])]

@@ -81,7 +81,7 @@ def pool_share(fixed_share: float, session_share: float) -> float:
 def reserve_share(other_share: float) -> float:
     """Returns the fraction of the map that large fixed kinds leave free, if the other values take `other_share`.
 
-    It rises steeply, because the first twenty sessions promise hundreds more.
+    It rises steeply, because a map with twenty sessions will probably get hundreds.
     """
     return min(MAX_RESERVE_SHARE, math.sqrt(other_share))
 
@@ -169,7 +169,8 @@ class SmallKinds:
             return False
         length, ttl_micros = len(entry.value or b""), ttl_of(key, entry, entry.expires_at)
         broad = broad_kind(length, ttl_micros)
-        # Renewals carry a session through the kinds of all longer TTLs, but it never has that much time left.
+        # A renewal keeps the timestamp, so a session's measured TTL can grow into a cache's class. Its remaining TTL
+        # never does.
         if ttl_micros != COUNTER_TTL and broad != broad_kind(length, entry.expires_at - self._table.clock.wall()):
             return False
         return self._has_outgrown_its_kept_values(narrow_kind(key, broad))

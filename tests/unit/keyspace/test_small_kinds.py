@@ -251,7 +251,7 @@ def test_cache_without_ttls_is_refused_before_it_costs_a_session(cache, size):
         write(pod, "{:032x}", 3, "EX", 1200)
         pages, refusal = fill(pod, cache)
         assert 61 <= pages <= 65
-        assert "the rest is reserved" in refusal
+        assert "is reserved for other keys" in refusal
         assert write(pod, "login:{}", 2) == 2
         assert write(pod, "sess:{}", 24, "EX", 1200) == 24
         pod.run("INCR @; EXPIRE @ 60; SET lock 1 NX EX 60; HSET cart f v; PUT /map?k=flags/new 1", "limit")

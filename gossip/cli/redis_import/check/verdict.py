@@ -425,7 +425,7 @@ def _check_size(facts: Facts, settings: Settings, policy: EvictionPolicy, value_
 
 
 def _check_large_kinds(outlook: Outlook, overflows: bool) -> Iterator[_Advice]:
-    """Names the keys that a full map evicts. They may be sessions, so their growing neighbours make a condition."""
+    """Names the keys that a full map evicts. If other keys may displace them, the verdict asks that they be a cache."""
     if not outlook.exposed:
         return
     exposed = describe_prefixes(outlook.exposed)

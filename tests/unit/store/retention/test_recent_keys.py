@@ -70,3 +70,9 @@ def test_store_counts_only_the_evicted_sessions_as_sessions(prefixes, sessions):
     assert store.census.evicted.by_prefix() == [("page:", 20), ("sess:", 3)]
     assert store.census.evicted_sessions == sessions
     assert ("evicted 3 sessions " in store.census.early_eviction_warning) == bool(sessions)
+
+
+def test_one_key_makes_no_word_public_however_often_it_counts():
+    recent = RecentKeys(lambda: 1)
+    recent.add_all([b"alice:cart"] * 100)
+    assert (recent.by_prefix(), recent.by_first_word()) == ([("alice:", 100)], [(None, 100)])
