@@ -54,7 +54,7 @@ function showUsage(usage) {
   const when = `${time(nodeTime())} UTC`;
   const summary = usage.keys
     ? `${bytes(usage.bytes)} in ${pluralize(usage.keys, 'key')}, of which ${fixedShare(usage)} can't be evicted`
-      + (usage.keptBytes ? ` and ${keptShare(usage)} stays until its TTL ends` : '')
+      + (usage.keptBytes ? ` and ${keptShare(usage)} is kept as a small kind` : '')
     : 'this node has no keys';
   setText(byId('usage-state'), `At ${when}: ${summary}`);
   byId('usage-tables').hidden = !usage.keys;

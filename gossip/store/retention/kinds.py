@@ -133,7 +133,8 @@ class Kinds:
         weight, is_fixed = sign * self._weight(key, size, expiry), not (used or is_kept_value)
         broad = broad_kind(len(entry.value or b""), ttl_of(key, entry, expiry), is_fixed)
         narrow = narrow_kind(name, broad)
-        total = _add(self.sizes, narrow, weight)
+        if not (total := _add(self.sizes, narrow, weight)):
+            self._evicted.pop(narrow, None)  # as after a flush, which would have deleted the evicted values, too
         if is_fixed:
             _add(self.sizes, broad, weight)
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)

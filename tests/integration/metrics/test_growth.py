@@ -122,10 +122,10 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_are_refused(scale: int, t
         assert report.about("eviction") == ["ok eviction: the policy is volatile-lru (EVICTION_POLICY)"]
         assert report.about("CACHE_PREFIXES") == report.about("refused") == []
         whole, pages, visitors, largest = report.about("usage")
-        totals = f"[0-9,]+ bytes in {800 * scale:,} keys, of which 8[78]% can't be evicted and 1[23]% stays"
+        totals = f"[0-9,]+ bytes in {800 * scale:,} keys, of which 8[78]% can't be evicted and 1[23]% is kept"
         assert re.match(f"ok usage: the map is 8[01]% full: {totals}", whole)
         assert pages.startswith("ok usage: prefix 'cache:page:': ")
-        assert visitors.endswith("of which 100% stays until its TTL ends")
+        assert visitors.endswith("of which 100% is kept as a small kind")
         assert largest.startswith("ok usage: the largest values: '")
 
         refused = write_pages(700, 900)

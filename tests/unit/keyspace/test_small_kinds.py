@@ -182,11 +182,11 @@ def test_cache_of_many_small_kinds_is_released_once_it_has_turned_over():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("hours", "is_evictable"), [(1, True), (48, False)])
-def test_kind_is_small_again_some_time_after_a_flood(hours, is_evictable):
+@pytest.mark.parametrize(("hours", "left_over", "is_evictable"), [(1, 1, True), (48, 1, False), (0, 0, False)])
+def test_kind_is_small_again_some_time_after_a_flood_or_once_it_is_empty(hours, left_over, is_evictable):
     with new_pod() as pod:
         write(pod, "visit:{}", 300, "EX", 30 * 86400)
-        pod.redis.ask("FLUSHDB")
+        pod.redis.ask("DEL", *(f"visit:{n}" for n in range(300 - left_over)))
         pod.api.wall.now += hours * 3600 * MICROS
         pod.api.store.remove_expired()
         write(pod, "visit:{}", 1, "EX", 30 * 86400)
