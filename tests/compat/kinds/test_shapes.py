@@ -4,11 +4,11 @@ import pytest
 
 from tests.compat.kinds.libraries import BARE, LIBRARIES, NAMED, WITH_FIRST_WORD, Library
 from tests.support import caches
-from tests.support.caches import DAY, SESSION_BYTES, SESSION_TTL, Value
+from tests.support.caches import SESSION_BYTES, SESSION_TTL, Value
+from tests.support.nodes import wait_until
 from tests.support.probes import MIB
 
 both_orders = pytest.mark.parametrize("is_cache_first", [False, True], ids=["cache last", "cache first"])
-many_kinds = pytest.mark.parametrize("shape", [caches.twenty_kinds, caches.countless_first_words])
 
 
 def outlast(application, shape, is_cache_first, writes):
@@ -56,16 +56,24 @@ def test_each_library_keeps_its_idle_sessions_beside_pages(application, is_cache
     assert losers(application, caches.pages, is_cache_first, LIBRARIES) == []
 
 
-@many_kinds
+@pytest.mark.parametrize("shape", [caches.twenty_kinds, caches.countless_first_words])
 def test_each_library_keeps_its_idle_sessions_when_a_cache_of_many_kinds_arrives(application, shape):
     assert losers(application, shape, is_cache_first=False, libraries=LIBRARIES) == []
 
 
-@many_kinds
-def test_sessions_with_a_name_or_a_ttl_of_their_own_stay_after_a_cache_of_many_kinds(application, shape):
-    # The cache's first values have taken the part of the pool that a first word alone earns.
-    libraries = [library for library in LIBRARIES if library in NAMED or library.ttl >= DAY]
-    assert losers(application, shape, is_cache_first=True, libraries=libraries) == []
+def test_each_library_keeps_the_sessions_that_begin_after_a_cache_of_twenty_kinds(application):
+    application.cache(caches.twenty_kinds, 4)
+    wait_until(
+        lambda: all(int(node.stats()["cacheBytes"]) > 0.9 * application.map_bytes for node in application.nodes),
+        120,
+        "the release of the cache's first values",
+    )
+    assert losers(application, caches.twenty_kinds, is_cache_first=False, libraries=LIBRARIES) == []
+
+
+def test_after_countless_first_words_only_sessions_with_the_caches_ttl_and_size_are_evicted(application):
+    lost = losers(application, caches.countless_first_words, is_cache_first=True, libraries=LIBRARIES)
+    assert {*lost} <= {"Beego"}
 
 
 @both_orders
