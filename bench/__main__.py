@@ -29,6 +29,7 @@ SUBCOMMANDS = {
     "sessions": "memory of a node by the number of Redis sessions",
     "full-map": "memory of a node whose map is full",
     "cache-hits": "hit ratio of a full cache, beside memcached and an exact LRU",
+    "kinds": "what a full map keeps beside several shapes of cache, and their hit rates, beside another version",
     "pictures": "redraws the SVG files in docs/pictures/",
 }
 """The line in `--help` for each subcommand."""

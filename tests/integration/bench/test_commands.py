@@ -30,6 +30,7 @@ TINY_RUNS = {
     "sessions": ["--counts", "0", "100"],
     "full-map": ["--mebibytes=1"],
     "cache-hits": ["--reads=1000"],
+    "kinds": [f"--beside={ROOT}", "--only=shifting", "--mebibytes=1", "--reads=800", "--settle-seconds=0"],
     "pictures": ["--folder={scratch}"],
 }
 """The options with which the release run tries each subcommand."""
