@@ -36,7 +36,7 @@ def no_blind_deletes(patch):
 
 @fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
 def rewrite_is_a_write(patch):
-    patch(ReplicaKeyspace, "_extends_sessions", lambda _: False)
+    patch(ReplicaKeyspace, "_has_acked_writes", lambda _: False)
 
 
 @fault(scripts.minority_gets_page_views_after_a_log_out, check="undone delete")
@@ -53,7 +53,7 @@ def any_key_is_a_session(patch):
 def each_rewrite_is_a_renewal(patch):
     rewrite_reserves_nothing(patch)
     any_key_is_a_session(patch)
-    patch(ReplicaKeyspace, "_extends_sessions", lambda _: True)
+    patch(ReplicaKeyspace, "_has_acked_writes", lambda _: True)
 
 
 @fault(scripts.delete_before_the_value_arrives, check="undone delete")

@@ -30,7 +30,8 @@ def export(api):
 
 # Evictability
 
-EVICTABLE = {"cached": WRITES, "protected": MEMCACHED, "unset": WITH_TTL + MEMCACHED}
+EVICTABLE = {"cached": WRITES, "protected": MEMCACHED, "unset": MEMCACHED}
+"""Without a setting, the values with a TTL are kept, because their kinds are small."""
 
 
 def successor(api, setting):
@@ -73,7 +74,8 @@ def test_expire_makes_each_value_follow_a_new_setting_and_changes_nothing_else(b
     old = written_under(before)
     with Pod(successor(old, after)) as pod:
         pod.run_each(["EXPIRE @ 600"] * len(WRITES))
-    assert evictable(pod.api, WRITES) == (WITHOUT_TTL if after == "unset" else []) + EVICTABLE[after]
+    stays_evictable = after == "unset" and before != "protected"  # a new TTL makes no cache entry a kept value
+    assert evictable(pod.api, WRITES) == (WITHOUT_TTL + WITH_TTL if stays_evictable else []) + EVICTABLE[after]
     assert values(pod.api) == values(old)
 
 

@@ -184,7 +184,7 @@ def test_last_flag_can_be_removed(cluster):
 def test_full_map_takes_what_fits_names_the_rest_and_gets_it_later(cluster):
     pod = cluster.start(A, limits=StoreLimits(store_bytes=100_000, value_bytes=100_000))
     size = 100_000 - pod.store.total_bytes - len("filler")
-    assert pod.api.put("/map?k=filler", bytes(size)).status == 201
+    pod.store.put(b"filler", bytes(size))  # a client's write would leave the reserve
     pod.mount(A | {"flags/beta": "false", "flags/large": "x" * 5000})
     cluster.step()
     fingerprint = pod.store.fingerprint()
