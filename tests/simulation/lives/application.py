@@ -154,7 +154,7 @@ def _renew_at_redis_port(sidecar, key, ttl):
     entry = keyspace.get(key) if int(key.split(b":")[1]) % 2 and sidecar.bootstrap.reads.is_open else None
     left = (entry.expires_at - keyspace.now()) / MICROS if entry else 0
     if 60 <= left < ttl:
-        keyspace.overwrite(key, entry.value, encode_attributes(expiry))
+        keyspace.overwrite_or_extend(key, entry.value, encode_attributes(expiry))
     else:
         keyspace.set_expiry(key, expiry)
 

@@ -240,7 +240,7 @@ def test_longer_extension_by_a_rewrite_is_pushed_even_if_its_client_leaves_befor
     node = with_session().first
     node.store.outbox.start(wake=lambda: None)
     keyspace = node.keyspace.recording(node.services.new_write_record(ALL))
-    keyspace.overwrite(KEY, b"v", keyspace.policy_of(KEY).make_attributes(NOON + 9000 * MICROS))
+    keyspace.overwrite_or_extend(KEY, b"v", keyspace.policy_of(KEY).make_attributes(NOON + 9000 * MICROS))
     assert node.store.outbox.take() == [KEY]
 
 
