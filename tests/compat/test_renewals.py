@@ -51,7 +51,7 @@ def renew(node, key, value):
     assert ask(node, "SET", key, value, "EX", HOUR + 1000) == "+OK"
 
 
-@pytest.mark.parametrize("value", [b"ann", LONG], ids=["short", "session:long"])
+@pytest.mark.parametrize("value", [b"ann", LONG], ids=["short", "long"])
 def test_renewal_needs_no_ack_and_reaches_the_peers(pods, value):
     node, key = pods.nodes[0], f"session:{len(value)}"
     assert ask(node, "SET", key, value, "EX", HOUR) == "+OK"
