@@ -57,6 +57,8 @@ class Job:
     """How often a participant has refused the keys of the job's group."""
     retry_at: MonotonicSeconds = 0.0
     """When the backoff after the latest refusal ends."""
+    has_found_peer_hung: bool = False
+    """Whether the node's only peer has timed out while the job waited, so that the job doesn't wait for it again."""
     key_extensions: int = 0
     """How often the command has used keys that were not reserved."""
     has_read_time: bool = False

@@ -4,7 +4,8 @@ Invariants:
 
 - Exclusive: a key is reserved for one command at a time. A command gets all of its keys or none.
 - Lease: another command may take a key over after `LEASE_SECONDS`, so a dead or paused coordinator blocks no key for
-  longer. The first command then fails at its release. No timer ever makes a command succeed.
+  longer. While the coordinator is silent, `MIN_LEASE_SECONDS` suffice. The first command then fails at its release.
+  No timer ever makes a command succeed.
 - Idempotent release: a link may send a release again after a reconnect. The repetition gets the same answer.
 - Floor: the write of a command that has lost its reservation may still arrive. So `floor` is at least its ballot, and
   later commands must use a higher ballot, which makes their writes win.
@@ -12,13 +13,18 @@ Invariants:
 
 import threading
 from collections import deque
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Container
 from typing import NamedTuple
 
 from gossip.atomic.messages import MAX_KEYS
+from gossip.clock import MonotonicSeconds
+from gossip.sync.peers.silence import SILENCE_SECONDS
 
 LEASE_SECONDS = 2.0
 """Seconds after which another command may take over a reservation."""
+
+MIN_LEASE_SECONDS = SILENCE_SECONDS
+"""Seconds after which another command may take over the reservation of a node that is silent."""
 
 MAX_HOLD_SECONDS = 30.0
 """Seconds for which a coordinator renews the lease of a running command, so that a stuck one frees its keys."""
@@ -44,15 +50,18 @@ class Holder(NamedTuple):
 
 class _Reservation(NamedTuple):
     holder: Holder
-    expires_at: float
-    """When the lease ends, in seconds on the monotonic clock."""
+    expires_at: MonotonicSeconds
+    expires_early_at: MonotonicSeconds
+    """When the lease ends if the holder is silent."""
 
 
 class Reservations:
     """The keys that atomic commands have reserved at this node. Thread-safe."""
 
-    def __init__(self, now: Callable[[], float]) -> None:
+    def __init__(self, now: Callable[[], MonotonicSeconds], silent_nodes: Callable[[], Container[int | None]]) -> None:
+        """`silent_nodes` returns the IDs of the peers that are silent now."""
         self._now = now
+        self._silent_nodes = silent_nodes
         self._lock = threading.Lock()
         self._released = threading.Condition(self._lock)
         self._by_key: dict[int, _Reservation] = {}
@@ -73,13 +82,21 @@ class Reservations:
             existing = [held for held in map(self._by_key.get, hashes) if held]
             if len(self._by_key) + len(hashes) - len(existing) > MAX_RESERVED_KEYS:
                 return False
-            if any(held.expires_at > now and not _supersedes(holder, held.holder) for held in existing):
+            if any(self._end_of(held) > now and not _supersedes(holder, held.holder) for held in existing):
                 return False
             for held in existing:
                 if not _is_same_command(held.holder, holder):
                     self.floor = max(self.floor, held.holder.ballot)
-            self._by_key.update(dict.fromkeys(hashes, _Reservation(holder, now + LEASE_SECONDS)))
+            reservation = _Reservation(holder, now + LEASE_SECONDS, now + MIN_LEASE_SECONDS)
+            self._by_key.update(dict.fromkeys(hashes, reservation))
             return True
+
+    def grant_whole_lease(self, keys: Collection[bytes]) -> None:
+        """Lets the leases on these keys run to their end, even if the holder turns silent."""
+        with self._lock:
+            for hashed in self._by_key.keys() & map(hash, keys):
+                held = self._by_key[hashed]
+                self._by_key[hashed] = held._replace(expires_early_at=held.expires_at)
 
     def release(self, keys: Collection[bytes], holder: Holder) -> bool:
         """Ends a command's reservations up to the ballot of `holder`. Returns whether `holder` still held all keys."""
@@ -95,6 +112,11 @@ class Reservations:
                 self._recently_released.append(holder)
             return is_intact or holder in self._recently_released
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether this node has no reservation, not even one whose lease has ended."""
+        return not self._by_key
+
     def is_reserved(self, keys: Collection[bytes]) -> bool:
         """Whether a lease on any of these keys is running."""
         return bool(self._by_key) and self.seconds_until_free(keys) > 0
@@ -105,7 +127,7 @@ class Reservations:
 
     def seconds_until_free(self, keys: Collection[bytes]) -> float:
         """Returns the seconds until the last lease on these keys ends; 0 or less if no lease is running."""
-        expiries = [held.expires_at for held in map(self._by_key.get, map(hash, keys)) if held]
+        expiries = [self._end_of(held) for held in map(self._by_key.get, map(hash, keys)) if held]
         return max(expiries) - self._now() if expiries else 0.0
 
     def wait_until_free(self, keys: Collection[bytes], deadline: float) -> None:
@@ -113,6 +135,15 @@ class Reservations:
         with self._lock:
             while (seconds := min(self.seconds_until_free(keys), deadline - self._now())) > 0:
                 self._released.wait(seconds)
+
+    def holders_since(self, time: MonotonicSeconds) -> set[int]:
+        """Returns the IDs of the nodes with a running lease that was granted or last renewed before `time`."""
+        with self._lock:
+            now, latest = self._now(), time + LEASE_SECONDS
+            return {held.holder.node_id for held in self._by_key.values() if now < held.expires_at < latest}
+
+    def _end_of(self, held: _Reservation) -> MonotonicSeconds:
+        return held.expires_early_at if held.holder.node_id in self._silent_nodes() else held.expires_at
 
     def _sweep(self, now: float, keep_seconds: float) -> None:
         """Forgets the unreleased reservations whose lease ended more than `keep_seconds` ago."""

@@ -32,7 +32,7 @@ from gossip.atomic.coordinator import (
     Replies,
     Sleep,
     Steps,
-    healthy_peers,
+    only_peer_hangs,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
@@ -42,6 +42,7 @@ from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
 from gossip.atomic.participant import Participant
+from gossip.atomic.pings import Pings
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.atomic.turns import Turns
@@ -50,21 +51,14 @@ from gossip.store.draft import Draft
 from gossip.store.errors import StoreDraining, StoreFull, WriteRefused, detached
 from gossip.store.store import Store
 from gossip.sync.peers.membership import Membership
-from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.push.acks import Acks
 from gossip.sync.push.gathering import Gathering
 from gossip.sync.push.renewals import Renewals
 from gossip.sync.round.protocol import PeerProtocol
-from gossip.sync.wire import codec
 
 MIN_ATTEMPT_SECONDS = 0.5
 """Seconds that a group has at least to reserve its keys, even if a job's deadline is earlier. Otherwise, under
 overload, the oldest job would end each attempt, and none would succeed."""
-
-PING_SECONDS = SILENCE_SECONDS / 15
-"""Seconds between the pings of a node whose jobs wait, and before the first. So all nodes find a silent peer at about
-the same time. Otherwise each would wait for that peer while it holds the keys, one after the other. Beside a hung peer,
-a job that queues is answered this much later than other jobs."""
 
 type _Progress = RoundTrip | Sleep | Execute | Claim | Commit | Exception
 """The next action of a coordinator, or the way in which it has ended."""
@@ -129,9 +123,17 @@ class Scheduler:
     ) -> None:
         """Assembles the parts of this package."""
         now, rng = environment.now, environment.rng
-        reservations, turns = Reservations(now), Turns(store.node_id, now)
+        reservations, turns = Reservations(now, lambda: peers.view().silent_node_ids), Turns(store.node_id, now)
         participant = Participant(
-            store, reservations, turns, protocol, renewals, environment.mutex, self.on_release, environment.consents
+            store,
+            reservations,
+            turns,
+            protocol,
+            renewals,
+            environment.mutex,
+            self.on_release,
+            self._on_ping,
+            environment.consents,
         )
         self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
         self.folder = Folder(store, peers, self.submit, now, rng)
@@ -148,7 +150,7 @@ class Scheduler:
         self._done: deque[Job] = deque()
         """The jobs that the current step has finished. Their clients are woken together at its end."""
         self._gathering = Gathering()
-        self._ping_at: MonotonicSeconds = math.inf
+        self._pings = Pings(node, protocol, environment.send, self._on_failed_request)
         self._has_changed = False
         """Whether groups must be formed again, because a job has arrived, or a group has ended while jobs wait."""
         self._is_urgent = False
@@ -180,6 +182,11 @@ class Scheduler:
         if self._queue.awaits(keys):
             self._wake_urgently()
 
+    def _on_ping(self) -> None:
+        if not self.node.reservations.is_empty:
+            self._pings.has_got_ping = True
+            self._environment.wake()
+
     @property
     def _waiting(self) -> int:
         return len(self._submitted) + len(self._queue.jobs)
@@ -191,7 +198,7 @@ class Scheduler:
     def step(self, now: MonotonicSeconds) -> MonotonicSeconds:
         """Resumes the groups that can go on, and starts new ones. Returns when to call this again at the latest."""
         queue = self._queue
-        if not (self._submitted or self._running or queue.jobs or self._deleted_locally):
+        if not (self._submitted or self._running or queue.jobs or self._deleted_locally or self._pings.has_got_ping):
             return math.inf
         while self._from_threads:
             self._proceed(*self._from_threads.popleft())
@@ -201,28 +208,26 @@ class Scheduler:
             round_trip = running.round_trip
             if round_trip and round_trip.is_answered:
                 self.node.turns.note_round_trip(now - running.sent_at)
-                self._resume(running, round_trip.replies())
+                if None in (replies := round_trip.replies()).values():
+                    self._on_failed_request(now - running.sent_at)
+                self._resume(running, replies)
             elif now >= running.resume_at or running.has_executed:
                 self._resume(running, round_trip.replies() if round_trip else {})
         self._start_groups(now)
         self._wake_clients()
-        self._ping_peers(now)
-        due_at = min([queue.due_at, self._ping_at, *[running.resume_at for running in self._running]])
+        ping_at = self._pings.step(now, has_waiting_jobs=bool(queue.jobs))
+        due_at = min([queue.due_at, ping_at, *[running.resume_at for running in self._running]])
         if self._submitted or self._has_changed:
             return min(due_at, max(now, self._gathering.due_at(self._waiting)))
         return due_at
 
-    def _ping_peers(self, now: MonotonicSeconds) -> None:
-        if not self._queue.jobs:
-            self._ping_at = math.inf
-        elif now >= self._ping_at:
-            self._ping_at = now + PING_SECONDS
-            ping = [self._protocol.ping_message()]
-            codec.cache_encodings(ping)
-            for address in healthy_peers(self.node.peers):
-                self._environment.send(address, ping, lambda _: None)
-        elif self._ping_at == math.inf:  # the first job has just begun to wait
-            self._ping_at = now + PING_SECONDS
+    def _on_failed_request(self, seconds: float) -> None:
+        """Lets the waiting jobs benefit from a request or a ping that has failed after `seconds`."""
+        if only_peer_hangs(self.node.peers, seconds):
+            for job in self._queue.jobs:
+                job.has_found_peer_hung = True
+        if self._queue.jobs:  # the silent peer's leases end early
+            self._wake_urgently()
 
     # Starting
 
@@ -244,7 +249,10 @@ class Scheduler:
         is_contended = node.turns.is_contended(group.keys)
         run = partial(self._run, group)
         keys = sorted(group.keys)
-        coordinator = Coordinator(node, keys, run, group.needs_majority, deadline, is_contended, group.needs_consent)
+        has_found_peer_hung = any(job.has_found_peer_hung for job in group.jobs)
+        coordinator = Coordinator(
+            node, keys, run, group.needs_majority, deadline, is_contended, group.needs_consent, has_found_peer_hung
+        )
         running = _Running(group, coordinator.run())
         self._running[running] = None
         if not group.is_slow:

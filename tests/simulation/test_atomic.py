@@ -17,6 +17,7 @@ from gossip.store.draft import Draft
 from gossip.store.entries.attributes import PERSISTENT
 from gossip.store.errors import ConditionFailed
 from gossip.store.store import Store
+from gossip.sync.wire.messages import PeerFault
 from tests.support.simulator.atomic import World
 
 LISTS = [b"list-a", b"list-b"]
@@ -324,6 +325,20 @@ def test_minority_refuses_with_majority():
     assert (type(lone.error), other.result) == (NoMajority, True)
 
 
+def test_node_asks_a_peer_that_has_failed_earlier_before_it_goes_on_alone():
+    world = World(seed=1)
+    first, second, third = world.nodes.values()
+    world.run(15)
+    first.client.failed(third.address, PeerFault("timed out"))
+    world.cut = {(first.address, second.address), (second.address, first.address), (third.address, first.address)}
+    outcomes = [node.submit([b"job"], partial(set_if_absent, b"job"), "all") for node in (first, second)]
+    world.run(0.7)
+    first.client.failed(second.address, PeerFault("timed out"))  # as by a gossip round
+    world.cut.remove((third.address, first.address))
+    world.run(5)
+    assert sorted(outcome.result for outcome in outcomes) == [False, True]
+
+
 def test_last_node_goes_on_at_once_with_all():
     world = World(seed=1)
     last, *others = world.nodes.values()
@@ -338,7 +353,7 @@ def test_last_node_goes_on_at_once_with_all():
 def slow_append(seconds, wait="all", nodes=3):
     """Returns a world in which the first node has begun an append that takes this long, and the append's outcome."""
     world = World(seed=1, nodes=nodes)
-    world.run(2)
+    world.run(5 * nodes)  # until the nodes know each other's IDs
     world.run_seconds = lambda: seconds
     first = next(iter(world.nodes.values()))
     outcome = first.submit([b"list"], partial(append, [b"list"], b"slow"), wait, is_slow=True)
@@ -416,6 +431,40 @@ def tokens_after_a_lost_lease(fault):
 @pytest.mark.parametrize("fault", ["partition", "pause", "suspended machine"])
 def test_long_command_writes_nothing_after_it_has_lost_its_lease(fault):
     assert tokens_after_a_lost_lease(fault) == (b"fast ", OutOfTime)
+
+
+def hang(world, node):
+    node.pause(10)
+
+
+@pytest.mark.parametrize("fault", [hang, World.crash])
+@pytest.mark.parametrize(("wait", "nodes"), [("all", 2), ("all", 3), ("all", 5), ("majority", 3), ("majority", 5)])
+def test_silent_holder_delays_a_command_for_less_than_clients_wait(fault, wait, nodes):
+    world, _ = slow_append(0.2, wait, nodes)
+    fault(world, next(iter(world.nodes.values())))
+    fast = fast_append(world, wait)
+    world.run(0.9)
+    assert fast.is_acked
+
+
+@pytest.mark.parametrize("wait", ["all", "majority"])
+def test_command_runs_again_if_it_has_lost_its_keys_in_a_short_pause(wait):
+    world, slow = slow_append(0.2, wait)
+    next(iter(world.nodes.values())).pause(1.2)
+    fast = fast_append(world, wait)
+    assert (final_tokens(world), fast.is_acked, slow.is_acked) == (b"fast slow ", True, True)
+
+
+def test_commands_that_queue_wait_for_the_only_peer_together(seed):
+    world, outcomes = World(seed, nodes=2), []
+    world.run(2)
+    hang(world, next(iter(world.nodes.values())))
+    for _ in range(30):
+        outcomes.append(fast_append(world))
+        world.run(world.rng.uniform(0, 0.3))
+    world.run(1)
+    assert {outcome.is_acked for outcome in outcomes} == {True}
+    assert max(outcome.seconds for outcome in outcomes) < 0.9
 
 
 def times_that_went_back(seed):

@@ -163,6 +163,15 @@ def test_commit_that_ends_with_its_coordinator_loses_nothing(seed):
     assert totals(world) == {4302}
 
 
+def test_fold_keeps_its_key_while_its_coordinator_is_briefly_silent(seed):
+    world = with_former_shards(seed, 4)
+    coordinator = run_until_a_fold_is_stored(world)
+    coordinator.pause(1.5)
+    other = next(node for node in world.nodes.values() if node is not coordinator)
+    outcome = other.submit([KEY], lambda draft: draft.add(KEY, 1, PERSISTENT, None, None), "all")
+    assert (totals(world), outcome.is_acked) == ({4301}, True)
+
+
 def test_partition_between_the_votes_and_the_commit_loses_the_increments_without_the_fold(seed):
     world = with_former_shards(seed, 4)
     coordinator = run_until_a_fold_is_stored(world)

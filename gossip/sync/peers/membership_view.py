@@ -164,6 +164,12 @@ class MembershipView:
         return _count_nodes({at: peer for at, peer in peers.items() if peer.node_id not in self.copying})
 
     @cached_property
+    def silent_node_ids(self) -> Set[int | None]:
+        """The IDs of the nodes whose latest request has failed, at each of their addresses."""
+        peers = self.peers.values()
+        return {peer.node_id for peer in peers if peer.failures} - {peer.node_id for peer in peers if not peer.failures}
+
+    @cached_property
     def misses_peer(self) -> bool:
         """Whether requests fail to a peer that may be running, and so may take writes that this node doesn't get."""
         return any(map(_may_run_unreached, self._counting.values()))

@@ -11,7 +11,7 @@ import requests
 from tests.support.cluster import cluster
 from tests.support.freezing import freeze
 from tests.support.margins import Stopwatch, assert_below
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.resp import connected
 
 pytestmark = pytest.mark.alone
@@ -32,6 +32,10 @@ def memcached(node: RunningNode, command: bytes) -> bytes:
 
 def http(node: RunningNode, method: str, path: str) -> int:
     return requests.request(method, node.url + path, data=b"1" if method == "PUT" else None, timeout=20).status_code
+
+
+def has_begun_to_reserve(node: RunningNode) -> bool:
+    return "\ngossipcar_atomic_groups_total 1\n" in requests.get(node.health_url + "/metrics", timeout=20).text
 
 
 def in_time(*commands: Callable[[], object]) -> list[object]:
@@ -74,3 +78,22 @@ def test_pods_that_queue_for_one_key_notice_the_hung_pod_together() -> None:
     with cluster([PORTS] * 4, fast_gossip=False) as (*nodes, hung):
         freeze(hung)
         assert {*in_time(*(partial(redis, node, "INCR hot") for node in nodes * 2))} == {1, 2, 3, 4, 5, 6}
+
+
+def test_command_that_queues_does_not_wait_for_the_only_peer_again() -> None:
+    with cluster([PORTS] * 2, fast_gossip=False) as (node, hung), connected(node.redis_port) as earlier:
+        freeze(hung)
+        earlier.send([("INCR", "hot")])
+        wait_until(partial(has_begun_to_reserve, node))
+        assert in_time(partial(redis, node, "INCR hot")) == [2]
+
+
+@pytest.mark.parametrize("pods", [2, 3])
+def test_key_that_the_hung_pod_has_reserved_is_free_in_time(pods: int) -> None:
+    with cluster([PORTS] * pods, fast_gossip=False) as (node, *idle, hung), connected(hung.redis_port) as holder:
+        for each in (node, *idle):
+            redis(each, "SET known 1")  # on one host, only a peer's answer shows which node has an address
+        holder.send([("EVAL", "while true do end", 1, "hot")])
+        wait_until(partial(has_begun_to_reserve, hung))
+        freeze(hung)
+        assert in_time(partial(redis, node, "INCR hot")) == [1]

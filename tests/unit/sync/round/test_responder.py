@@ -13,7 +13,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.peer_client import id_question
 from gossip.sync.wire import codec
 from gossip.sync.wire.messages import BroadcastRange, History, Kind, Message, State
-from tests.support.fakes import NOON, discard, make_protocol, make_store
+from tests.support.fakes import NO_VOTER, NOON, discard, make_protocol, make_store
 from tests.support.outside import FakeNetwork, sync_layer
 
 PEER = Address("10.0.0.1", 1)
@@ -28,7 +28,7 @@ class Node:
         sync = sync_layer(self.store, FakeNetwork(lambda: [PEER], relay=self.relayed.append), time.monotonic)
         self.peers, self.bootstrap = sync.peers, sync.bootstrap
         self.faults, self.metrics = sync.client.faults, sync.client.metrics
-        self.responder = sync.new_responder(voter=None, stats=lambda: {"name": "one"})
+        self.responder = sync.new_responder(voter=NO_VOTER, stats=lambda: {"name": "one"})
 
     def answer(self, message: Message, host: str = PEER.host) -> Message:
         return codec.decode(self.responder.answer(codec.encode(message), host))
