@@ -98,12 +98,6 @@ def documented_settings(framework: str, language: str, address: str, port: int) 
     return [block.replace(address, f"127.0.0.1:{port}") for block in blocks if address in block]
 
 
-def documented_cache_prefixes(framework: str) -> str:
-    """Returns the value of CACHE_PREFIXES under a framework's heading."""
-    (prefixes,) = re.findall("`CACHE_PREFIXES=(.*?)`", _section(framework))
-    return prefixes
-
-
 class Pods:
     """Two peered nodes, each of which can be restarted on its old ports."""
 
@@ -183,11 +177,14 @@ def user(url: str, cookies: Mapping[str, str], seconds: float = 10) -> str:
 
 
 def assert_idle_user_outlasts_a_cache(url: str, node: RunningNode) -> None:
-    """Asserts that a log-in survives 80 cached pages of 10 kB, at a node with `SMALL_MAP` and a Redis port."""
+    """Asserts that a log-in survives 80 cached pages of 10 kB, at a node with `SMALL_MAP` and a Redis port.
+
+    The first few pages are kept, so a later one shows the eviction.
+    """
     cookies = log_in(url, "ann")
     with connected(node.redis_port) as redis:
         assert {*redis.pipeline([("SETEX", f"page-{number}", 600, bytes(10_000)) for number in range(80)])} == {"+OK"}
-        assert [redis.ask("EXISTS", key) for key in ("page-0", "page-79")] == [0, 1]
+        assert [redis.ask("EXISTS", key) for key in ("page-10", "page-79")] == [0, 1]
     assert user(url, cookies) == "ann"
 
 

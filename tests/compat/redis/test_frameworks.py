@@ -1,6 +1,7 @@
 """Applications in two pods, with the settings in `docs/use/frameworks.md` and no code for Gossipcar."""
 
 import asyncio
+import re
 import select
 import signal
 import subprocess
@@ -20,8 +21,6 @@ from tests.compat.applications import (
     Pods,
     assert_crash_goes_unnoticed,
     assert_idle_user_outlasts_a_cache,
-    documented_blocks,
-    documented_cache_prefixes,
     documented_settings,
     log_in,
     running,
@@ -29,6 +28,7 @@ from tests.compat.applications import (
 )
 from tests.compat.django_suite import run_django_tests
 from tests.compat.redis.applications import application, settings
+from tests.packaging.docs.markdown import DOCS
 from tests.packaging.docs.recipes import Application
 from tests.support.cluster import cluster
 from tests.support.freezing import freeze
@@ -116,49 +116,65 @@ def test_session_is_spared_without_a_setting(packages: Path, framework: str) -> 
 
 
 CRAWL = """
+import contextlib, redis
+
 def crawl():
     for number in range(80):
-        cache.set(f"page-{{number}}", "x" * 10_000, {timeout})
-    return str([cache.get(key) is not None for key in ("page-0", "page-79")])
+        with contextlib.suppress(redis.OutOfMemoryError):
+            cache.set(f"page-{{number}}", "x" * 10_000, {timeout})
+    return str([cache.get(key) is not None for key in ("page-10", "page-79")])
 """
 CRAWLED = {
     "Django": DJANGO + CACHE_PAGES + 'urlpatterns.append(path("crawl", lambda request: HttpResponse(crawl())))',
     "Flask": FLASK + 'app.get("/crawl")(crawl)',
 }
+EVICTED, REFUSED = "[False, True]", "[True, False]"
 
 
-@pytest.mark.parametrize(("framework", "timeout"), [("Django", 600), ("Django", None), ("Flask", 600), ("Flask", 0)])
-def test_idle_user_stays_logged_in_while_the_cache_turns_over(framework: str, timeout: int | None) -> None:
-    """Only a cache without TTLs needs a setting."""
-    with small_node("" if timeout else documented_cache_prefixes(framework)) as node:
+@pytest.mark.parametrize(
+    ("framework", "timeout", "prefixes", "pages"),
+    [
+        ("Django", 600, "", EVICTED),
+        ("Django", None, "", REFUSED),
+        ("Django", None, "db1:", EVICTED),
+        ("Flask", 600, "", EVICTED),
+        ("Flask", 0, "", REFUSED),
+        ("Flask", 0, "flask_cache_", EVICTED),
+    ],
+)
+def test_users_stay_logged_in_and_log_in_beside_a_full_cache(
+    framework: str, timeout: int | None, prefixes: str, pages: str
+) -> None:
+    with small_node(prefixes) as node:
         (port,) = free_ports(1)
         blocks = documented_settings(framework, "python", "localhost:6379", node.redis_port)
         code = CRAWL.format(timeout=timeout) + CRAWLED[framework].format(settings="".join(blocks)) + SERVE
         with running([sys.executable, "-c", code, str(port)], port, framework) as url:
             cookies = log_in(url, "ann")
-            assert requests.get(f"{url}/crawl", timeout=60).text == "[False, True]"
-            assert user(url, cookies) == "ann"
+            assert requests.get(f"{url}/crawl", timeout=60).text == pages
+            assert [user(url, cookies), user(url, log_in(url, "bob"))] == ["ann", "bob"]
 
 
-def turn_over_laravel(node: RunningNode, *seconds: str) -> list[str]:
+def turn_over_laravel(node: RunningNode, cache_settings: str, *seconds: str) -> list[str]:
     """Returns what is left after Laravel has cached many pages, for `seconds` or forever, and after a flush."""
     script = Path(__file__).with_name("programs") / "laravel_full_cache.php"
-    (cache_settings,) = documented_blocks("Laravel", "php")
     command = [program("php"), str(script), str(node.redis_port), cache_settings, *seconds]
     return subprocess.check_output(command, text=True, timeout=60).splitlines()
 
 
-def test_laravel_keeps_sessions_locks_and_rate_limits_through_eviction_and_a_flush() -> None:
-    with small_node(documented_cache_prefixes("Laravel")) as node:
-        assert turn_over_laravel(node) == [
+def test_laravel_keeps_sessions_locks_and_rate_limits_without_a_setting() -> None:
+    with small_node() as node:
+        after_eviction, _ = turn_over_laravel(node, "", "600")
+    assert after_eviction == '{"pages":[false,true],"session":"ann","locked":true,"attempts":"1"}'
+
+
+def test_laravel_keeps_them_under_cache_prefixes_through_eviction_and_a_flush() -> None:
+    limiter, store = re.findall("`('(?:limiter|state)' => .*?)`", (DOCS / "use/sessions-and-cache.md").read_text())
+    with small_node("db1:") as node:
+        assert turn_over_laravel(node, f"{limiter}, 'stores' => [{store}]") == [
             '{"pages":[false,true],"session":"ann","locked":true,"attempts":"1"}',
             '{"pages":[false,false],"session":"ann","locked":true,"attempts":"1"}',
         ]
-
-
-def test_laravel_keeps_only_its_sessions_without_a_setting() -> None:
-    with small_node() as node:
-        assert turn_over_laravel(node, "600")[0] == '{"pages":[false,true],"session":"ann","locked":false,"attempts":0}'
 
 
 def test_php_lacks_the_session_only_while_the_sidecar_is_down(pods: Pods, packages: Path) -> None:

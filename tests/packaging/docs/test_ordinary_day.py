@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.client import Client
-from tests.compat.applications import documented_cache_prefixes, log_in, user
+from tests.compat.applications import log_in, user
 from tests.packaging.docs.jobs import check_job_runs_once
 from tests.packaging.docs.recipes import wait_for_delivery
 from tests.packaging.docs.shared_configuration import SharedConfiguration
@@ -98,7 +98,7 @@ def upgrade_adds_cache_prefixes(day):
     assert day.sidecars.nodes[0].stats()["version"] == PREVIOUS_RELEASE
     day.applications[0].call("crawl", [f"old/{page}" for page in range(10)], 400_000)
     day.ask_cache(0, "SADD", "tag:tea", "green")
-    day.sidecars.upgrade(f"--cache-prefixes={documented_cache_prefixes('Django')},report/")
+    day.sidecars.upgrade("--cache-prefixes=db1:,report/")
     for number, old in [*day.applications.items()]:
         with day.sidecars.replaced(number) as node:
             day.start_application(number, node)

@@ -8,7 +8,7 @@ from tests.support.nodes import RunningNode, wait_until
 pytestmark = pytest.mark.independent
 
 LAPTOP = {"SERVICE_DNS_NAME": ""}
-ADVICE = "PEERS, or share a secret"
+ADVICE = "listed address, or share a secret"
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_pod_with_another_secret_stays_unready_and_one_with_the_same_copies_the_
     network.dns.hosts(*network.records(0, 1, 2))
     wrong = start_pod(1, secret="another secret, by mistake")
     wait_until(lambda: f"{network.address(0)}:{PEER_PORT} refuses this node" in wrong.readiness().text)
-    assert wrong.stats()["heldByPolicy"] == "yes"
+    wait_until(lambda: wrong.stats()["heldByPolicy"] == "yes")  # not while the old pod is still starting
     assert 'BOOTSTRAP_POLICY="strict, the default' in wrong.log
     wait_for_entries([start_pod(2)], {"session": b"ann"}, 30)
 

@@ -91,6 +91,16 @@ def test_cache_with_countless_first_words_leaves_room_for_small_kinds():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("words", [2, 3, 5])
+def test_cache_with_several_first_words_leaves_room_for_sessions_with_its_ttl_and_size(words):
+    with new_pod() as pod:
+        pod.redis.pipeline([("SETEX", f"{'ghijk'[n % words] * 4}:{n}", 3600, VALUE) for n in range(60)])
+        write(pod, "user:{}", 4, "EX", 3600, value="v" * 200)
+        write(pod, "page:{}", 300, "EX", 60)
+        assert left(pod, "user:{}", 4) == 4
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("without_ttl", [0, 30])
 def test_many_kinds_of_cache_leave_named_sessions_their_half_and_are_never_refused(without_ttl):
     with new_pod() as pod:

@@ -25,7 +25,7 @@ Facade::setFacadeApplication($app);
 
 function report() {
     echo json_encode([
-        "pages" => [Cache::has("page-0"), Cache::has("page-79")],
+        "pages" => [Cache::has("page-10"), Cache::has("page-79")],
         "session" => Session::getHandler()->read(Session::getId()),
         "locked" => !Cache::lock("job", 600)->get(),
         "attempts" => RateLimiter::attempts("login"),
