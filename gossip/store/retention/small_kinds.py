@@ -53,9 +53,9 @@ POOL_PART_OF_CACHE = 3 / 4
 MAX_POOL_SHARE = POOL_PART_OF_CACHE * (1 - MAX_SESSION_SHARE)
 """The largest fraction of the map that kept values take."""
 
-SIBLING_WEIGHT, MAX_SIBLING_SHARE = 1 / 2, MAX_POOL_SHARE / 2
-"""*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this
-weight, and make it large from this fraction of the map. At full weight, a few caches would shut out a tiny kind."""
+SIBLING_WEIGHT = 1 / 2
+"""*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this weight,
+so a broad kind takes at most two thirds of the pool. At full weight, a few caches would shut out a tiny sibling."""
 
 MIN_RELEASED_SHARE = 1 / 64
 """The fraction of the map from which outgrown values are worth a scan."""
@@ -125,8 +125,6 @@ class SmallKinds:
         siblings = kept.get(broad, 0) - kept.get(narrow, 0)
         if unstored:
             siblings += unstored[broad] - unstored[narrow]
-        if siblings > MAX_SIBLING_SHARE * self._table.max_bytes:
-            return 0.0
         return self._free_bytes(unstored) - SIBLING_WEIGHT * siblings
 
     def _stays_kept(self, key: bytes, length: int, unstored: Unstored | None) -> bool:
