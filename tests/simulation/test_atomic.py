@@ -455,12 +455,17 @@ def test_command_runs_again_if_it_has_lost_its_keys_in_a_short_pause(wait):
     assert (final_tokens(world), fast.is_acked, slow.is_acked) == (b"fast slow ", True, True)
 
 
-def test_commands_that_queue_wait_for_the_only_peer_together(seed):
+@pytest.mark.parametrize("order", [1, -1], ids=["one hangs", "the other hangs"])
+def test_commands_on_a_contended_key_wait_for_the_only_peer_together(seed, order):
     world, outcomes = World(seed, nodes=2), []
+    running, hung = [*world.nodes.values()][::order]
     world.run(2)
-    hang(world, next(iter(world.nodes.values())))
+    for node in (running, hung):
+        node.submit([b"counter"], increment, "all")
+    world.run(0.1)
+    hang(world, hung)
     for _ in range(30):
-        outcomes.append(fast_append(world))
+        outcomes.append(running.submit([b"counter"], increment, "all"))
         world.run(world.rng.uniform(0, 0.3))
     world.run(1)
     assert {outcome.is_acked for outcome in outcomes} == {True}
