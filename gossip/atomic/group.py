@@ -78,6 +78,10 @@ class Group:
         self._add_keys(found_keys)
         return True
 
+    def has_found_peer_hung(self) -> bool:
+        """Whether one of the jobs has found the node's only peer hung."""
+        return any(job.has_found_peer_hung for job in self.jobs)
+
     def _fits(self, new_keys: Set[bytes]) -> bool:
         key_bytes = self._key_bytes + sum(map(len, new_keys))
         return len(self.keys) + len(new_keys) <= MAX_GROUP_KEYS and key_bytes <= MAX_GROUP_KEYS_BYTES

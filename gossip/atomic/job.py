@@ -58,7 +58,8 @@ class Job:
     retry_at: MonotonicSeconds = 0.0
     """When the backoff after the latest refusal ends."""
     has_found_peer_hung: bool = False
-    """Whether the node's only peer has timed out while the job waited, so that the job doesn't wait for it again."""
+    """Whether the node's only peer has timed out since the job arrived. With `all`, the job then goes on alone, because
+    a second wait for that peer would exceed the client's timeout."""
     key_extensions: int = 0
     """How often the command has used keys that were not reserved."""
     has_read_time: bool = False

@@ -4,19 +4,19 @@ Otherwise each node would wait for that peer while it holds the keys, one after 
 peer holds would stay reserved for the whole lease.
 
 - A node whose jobs wait pings all peers.
-- A node that gets a ping pings the nodes whose leases run at it, because it must find a holder silent itself.
-
-Without a waiting job, no node pings.
+- A pinged node pings the holders of its reservations, because only its own failed request ends a lease early. So does
+  a node at which a command without a job waits for a reservation.
 """
 
 import math
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from gossip.atomic.coordinator import LocalNode
+from gossip.atomic.coordinator import RETRY_SECONDS, LocalNode
 from gossip.atomic.round_trip import Send
 from gossip.clock import MonotonicSeconds
 from gossip.parsing.address import Address
+from gossip.sync.peers.membership import Membership
 from gossip.sync.peers.silence import SILENCE_SECONDS
 from gossip.sync.round.protocol import PeerProtocol
 from gossip.sync.wire import codec
@@ -27,7 +27,15 @@ PING_SECONDS = SILENCE_SECONDS / 15
 answered this much later than other jobs."""
 
 _OVERDUE_SECONDS = PING_SECONDS / 2
-"""The age from which a lease's holder is pinged. A lease that has delayed a job until its first ping is older."""
+"""The age from which a lease's holder is pinged. It is below `PING_SECONDS`, so that a job's first ping suffices."""
+
+_PUNCTUAL_SECONDS = 1.2 * SILENCE_SECONDS
+"""A timeout that is noticed later than this after its request may be due to a pause of this process."""
+
+
+def only_peer_hangs(peers: Membership, seconds: float) -> bool:
+    """Whether the node has one peer, and that peer probably hangs, given a request that has failed after `seconds`."""
+    return peers.view().size == 1 and RETRY_SECONDS < seconds < _PUNCTUAL_SECONDS
 
 
 class Pings:
@@ -43,13 +51,13 @@ class Pings:
         self._on_failure = on_failure
         self._due_at: MonotonicSeconds = math.inf
         self._holders_due_at: MonotonicSeconds = -math.inf
-        self.has_got_ping = False
-        """Whether a peer's ping has arrived since the last step. Any thread may set this."""
+        self.should_ping_holders = False
+        """Whether the next step pings the holders of this node's reservations. Any thread may set this."""
 
     def step(self, now: MonotonicSeconds, has_waiting_jobs: bool) -> MonotonicSeconds:
         """Sends the pings that are due, and returns when the next ones are."""
-        if self.has_got_ping:
-            self.has_got_ping = False
+        if self.should_ping_holders:
+            self.should_ping_holders = False
             if now >= self._holders_due_at:
                 self._holders_due_at = now + _OVERDUE_SECONDS
                 self._ping_holders(now)
@@ -63,7 +71,7 @@ class Pings:
         return self._due_at
 
     def _ping_holders(self, now: MonotonicSeconds) -> None:
-        if holders := self._node.reservations.holders_since(now - _OVERDUE_SECONDS):
+        if holders := self._node.reservations.holders_from_before(now - _OVERDUE_SECONDS):
             self._ping(now, [address for node, address in self._node.peers.view().awaited.items() if node in holders])
 
     def _ping(self, now: MonotonicSeconds, addresses: Iterable[Address]) -> None:

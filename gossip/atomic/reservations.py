@@ -4,8 +4,8 @@ Invariants:
 
 - Exclusive: a key is reserved for one command at a time. A command gets all of its keys or none.
 - Lease: another command may take a key over after `LEASE_SECONDS`, so a dead or paused coordinator blocks no key for
-  longer. While the coordinator is silent, `MIN_LEASE_SECONDS` suffice. The first command then fails at its release.
-  No timer ever makes a command succeed.
+  longer. If the coordinator is silent, the lease ends after `MIN_LEASE_SECONDS`, except for a fold. The first command
+  then fails at its release. No timer ever makes a command succeed.
 - Idempotent release: a link may send a release again after a reconnect. The repetition gets the same answer.
 - Floor: the write of a command that has lost its reservation may still arrive. So `floor` is at least its ballot, and
   later commands must use a higher ballot, which makes their writes win.
@@ -131,13 +131,16 @@ class Reservations:
         return max(expiries) - self._now() if expiries else 0.0
 
     def wait_until_free(self, keys: Collection[bytes], deadline: float) -> None:
-        """Blocks until no lease on these keys is running, or until `deadline`, in seconds on the monotonic clock."""
+        """Blocks until no lease on these keys is running, or until `deadline`, in seconds on the monotonic clock.
+
+        Doesn't wake up when a holder turns silent.
+        """
         with self._lock:
             while (seconds := min(self.seconds_until_free(keys), deadline - self._now())) > 0:
                 self._released.wait(seconds)
 
-    def holders_since(self, time: MonotonicSeconds) -> set[int]:
-        """Returns the IDs of the nodes with a running lease that was granted or last renewed before `time`."""
+    def holders_from_before(self, time: MonotonicSeconds) -> set[int]:
+        """Returns the IDs of the nodes whose lease was last granted before `time`, and has not had its full length."""
         with self._lock:
             now, latest = self._now(), time + LEASE_SECONDS
             return {held.holder.node_id for held in self._by_key.values() if now < held.expires_at < latest}

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import batched
+from itertools import batched, chain
 from typing import Any
 
 from gossip.atomic.coordinator import (
@@ -32,7 +32,6 @@ from gossip.atomic.coordinator import (
     Replies,
     Sleep,
     Steps,
-    only_peer_hangs,
 )
 from gossip.atomic.errors import EntriesRefused, KeysBusy, NoMajority, OutOfTime
 from gossip.atomic.execution import Execution
@@ -42,7 +41,7 @@ from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
 from gossip.atomic.participant import Participant
-from gossip.atomic.pings import Pings
+from gossip.atomic.pings import Pings, only_peer_hangs
 from gossip.atomic.reservations import Reservations
 from gossip.atomic.round_trip import RoundTrip, Send
 from gossip.atomic.turns import Turns
@@ -132,7 +131,7 @@ class Scheduler:
             renewals,
             environment.mutex,
             self.on_release,
-            self._on_ping,
+            self.check_holders,
             environment.consents,
         )
         self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
@@ -182,9 +181,10 @@ class Scheduler:
         if self._queue.awaits(keys):
             self._wake_urgently()
 
-    def _on_ping(self) -> None:
+    def check_holders(self) -> None:
+        """Pings the nodes that have held keys here for a while, because a command waits for a reservation."""
         if not self.node.reservations.is_empty:
-            self._pings.has_got_ping = True
+            self._pings.should_ping_holders = True
             self._environment.wake()
 
     @property
@@ -198,7 +198,9 @@ class Scheduler:
     def step(self, now: MonotonicSeconds) -> MonotonicSeconds:
         """Resumes the groups that can go on, and starts new ones. Returns when to call this again at the latest."""
         queue = self._queue
-        if not (self._submitted or self._running or queue.jobs or self._deleted_locally or self._pings.has_got_ping):
+        if not (
+            self._submitted or self._running or queue.jobs or self._deleted_locally or self._pings.should_ping_holders
+        ):
             return math.inf
         while self._from_threads:
             self._proceed(*self._from_threads.popleft())
@@ -215,16 +217,18 @@ class Scheduler:
                 self._resume(running, round_trip.replies() if round_trip else {})
         self._start_groups(now)
         self._wake_clients()
-        ping_at = self._pings.step(now, has_waiting_jobs=bool(queue.jobs))
+        # A job that a peer keeps refusing is in the queue only for moments.
+        has_waiting_jobs = bool(queue.jobs) or any(running.group.jobs[0].refusals for running in self._running)
+        ping_at = self._pings.step(now, has_waiting_jobs)
         due_at = min([queue.due_at, ping_at, *[running.resume_at for running in self._running]])
         if self._submitted or self._has_changed:
             return min(due_at, max(now, self._gathering.due_at(self._waiting)))
         return due_at
 
     def _on_failed_request(self, seconds: float) -> None:
-        """Lets the waiting jobs benefit from a request or a ping that has failed after `seconds`."""
+        """Handles a request or a ping that has failed after `seconds`."""
         if only_peer_hangs(self.node.peers, seconds):
-            for job in self._queue.jobs:
+            for job in chain(self._queue.jobs, *(running.group.jobs for running in self._running)):
                 job.has_found_peer_hung = True
         if self._queue.jobs:  # the silent peer's leases end early
             self._wake_urgently()
@@ -249,9 +253,15 @@ class Scheduler:
         is_contended = node.turns.is_contended(group.keys)
         run = partial(self._run, group)
         keys = sorted(group.keys)
-        has_found_peer_hung = any(job.has_found_peer_hung for job in group.jobs)
         coordinator = Coordinator(
-            node, keys, run, group.needs_majority, deadline, is_contended, group.needs_consent, has_found_peer_hung
+            node,
+            keys,
+            run,
+            group.needs_majority,
+            deadline,
+            is_contended,
+            group.needs_consent,
+            group.has_found_peer_hung,
         )
         running = _Running(group, coordinator.run())
         self._running[running] = None

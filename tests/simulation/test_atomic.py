@@ -447,6 +447,30 @@ def test_silent_holder_delays_a_command_for_less_than_clients_wait(fault, wait, 
     assert fast.is_acked
 
 
+def test_silent_holder_of_a_key_at_only_one_peer_delays_a_command_for_less_than_clients_wait():
+    """On a contended key, nodes first ask only the node with the lowest ID."""
+    world = World(seed=1)
+    world.run(15)
+    lowest, hung, other = sorted(world.nodes.values(), key=lambda node: node.store.node_id)
+    lowest.reservations.reserve([b"counter"], Holder(hung.store.node_id, command_id=1, ballot=1))
+    hang(world, hung)
+    other.submit([b"counter"], increment, "all")
+    for node in (lowest, other):
+        node.turns.note_waiting([b"counter"], node.store.node_id)
+    world.run(0.9)
+    assert other.store.get(b"counter").value == b"1"
+
+
+def test_command_that_its_group_defers_does_not_wait_for_the_only_peer_again():
+    world = World(seed=1, nodes=2)
+    running, hung = world.nodes.values()
+    world.run(2)
+    hang(world, hung)
+    outcomes = running.pipeline([([b"counter"], increment)] * 2, "all", shows_version=True)
+    world.run(0.9)
+    assert [outcome.result for outcome in outcomes] == [1, 2]
+
+
 @pytest.mark.parametrize("wait", ["all", "majority"])
 def test_command_runs_again_if_it_has_lost_its_keys_in_a_short_pause(wait):
     world, slow = slow_append(0.2, wait)

@@ -55,7 +55,7 @@ MAX_POOL_SHARE = POOL_PART_OF_CACHE * (1 - MAX_SESSION_SHARE)
 
 SIBLING_WEIGHT = 1 / 2
 """*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this
-weight, so a broad kind takes at most two thirds of the pool. At full weight, a few caches would shut out a tiny one."""
+weight, so a broad kind takes at most two thirds of the pool. At full weight, two caches would shut out a tiny kind."""
 
 MIN_RELEASED_SHARE = 1 / 64
 """The fraction of the map from which outgrown values are worth a scan."""

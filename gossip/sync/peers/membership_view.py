@@ -165,7 +165,7 @@ class MembershipView:
 
     @cached_property
     def silent_node_ids(self) -> Set[int | None]:
-        """The IDs of the nodes whose latest request has failed, at each of their addresses."""
+        """The IDs of the nodes for which the latest request to each address has failed."""
         peers = self.peers.values()
         return {peer.node_id for peer in peers if peer.failures} - {peer.node_id for peer in peers if not peer.failures}
 

@@ -88,12 +88,13 @@ def test_command_that_queues_does_not_wait_for_the_only_peer_again() -> None:
         assert in_time(partial(redis, node, "INCR hot")) == [2]
 
 
-@pytest.mark.parametrize("pods", [2, 3])
-def test_key_that_the_hung_pod_has_reserved_is_free_in_time(pods: int) -> None:
+@pytest.mark.parametrize(("pods", "protocol"), [(2, "Redis"), (3, "Redis"), (3, "HTTP")])
+def test_key_that_the_hung_pod_has_reserved_is_free_in_time(pods: int, protocol: str) -> None:
     with cluster([PORTS] * pods, fast_gossip=False) as (node, *idle, hung), connected(hung.redis_port) as holder:
         for each in (node, *idle):
             redis(each, "SET known 1")  # on one host, only a peer's answer shows which node has an address
         holder.send([("EVAL", "while true do end", 1, "hot")])
         wait_until(partial(has_begun_to_reserve, hung))
         freeze(hung)
-        assert in_time(partial(redis, node, "INCR hot")) == [1]
+        in_time(partial(redis, node, "INCR hot") if protocol == "Redis" else partial(http, node, "POST", "/add?k=hot"))
+        assert node.get("hot") == b"hot=1\n"

@@ -174,7 +174,7 @@ class Node:
         self._scheduler = scheduler = Scheduler(
             self.store, sync.peers, sync.protocol, sync.replicator.renewals, environment
         )
-        self.folder, self.reservations = scheduler.folder, scheduler.node.reservations
+        self.folder, self.reservations, self.turns = scheduler.folder, scheduler.node.reservations, scheduler.node.turns
         self.receiver = sync.new_responder(scheduler.node.participant, stats=dict)
         self._step_at = math.inf
         """The world's time of the scheduler's next step."""
