@@ -3,6 +3,8 @@
 Equal fingerprints show that, too. But a node that takes writes all the time may never see them.
 """
 
+from typing import NamedTuple
+
 from gossip.bounded import BoundedDict
 from gossip.clock import UnixMicros
 from gossip.sync.wire.messages import Kind, Message
@@ -11,22 +13,33 @@ MAX_COMPARISONS = 1_000
 """Number of peers whose comparisons are followed at once."""
 
 
+class _Comparison(NamedTuple):
+    epoch: int
+    """`StalenessGuard.epoch` at the opening."""
+    opened_at: UnixMicros
+    latest_request: UnixMicros
+
+
 class IncomingComparisons:
     """The running comparisons that have left nothing out so far. Safe to use from any thread."""
 
     def __init__(self) -> None:
-        self._running: BoundedDict[int, tuple[int, UnixMicros]] = BoundedDict(MAX_COMPARISONS)
-        """By the peer's node ID: `StalenessGuard.epoch` at the opening, and the time of the latest request."""
+        self._running: BoundedDict[int, _Comparison] = BoundedDict(MAX_COMPARISONS)
+        """By the peer's node ID."""
 
-    def record(self, request: Message, reply: Message, epoch: int) -> bool:
-        """Records an exchange. Returns whether it completes a comparison, so that the peer has no more to send."""
+    def record(self, request: Message, reply: Message, epoch: int) -> UnixMicros | None:
+        """Records an exchange. If it completes a comparison, so that the peer has no more to send, returns the peer's
+        time of the opening; otherwise None."""
         peer = request.sender
-        opened_in, latest = self._running.pop(peer.node_id, (None, 0))
+        running = self._running.pop(peer.node_id, None)
+        if request.kind is Kind.OPENING:
+            running = _Comparison(epoch, peer.time, peer.time)
         # An older request has timed out at the peer, and belongs to an earlier comparison.
-        is_followed = request.kind is Kind.OPENING or (opened_in == epoch and peer.time >= latest)
-        if not is_followed or request.is_empty or request.truncated or reply.truncated or reply.refused:
-            return False
+        if not running or running.epoch != epoch or peer.time < running.latest_request:
+            return None
+        if request.is_empty or request.truncated or reply.truncated or reply.refused:
+            return None
         if reply.child_hashes or reply.key_digests or reply.wants:
-            self._running[peer.node_id] = epoch, peer.time
-            return False
-        return True
+            self._running[peer.node_id] = running._replace(latest_request=peer.time)
+            return None
+        return running.opened_at

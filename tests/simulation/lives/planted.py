@@ -100,7 +100,7 @@ def ready_after_a_verdict(patch):
 
 @fault(scripts.busy_pod_can_not_call_a_job, check="needless verdict")
 def incoming_syncs_are_overlooked(patch):
-    patch(IncomingComparisons, "record", lambda *_: False)
+    patch(IncomingComparisons, "record", lambda *_: None)
 
 
 @fault(scripts.clock_is_ahead_until_the_tombstones_of_sessions_end, check="lost write")
