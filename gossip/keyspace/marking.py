@@ -11,15 +11,14 @@ from gossip.store.entries.attributes import decode_setex, encode_setex, flags_of
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING, ValueType
 from gossip.store.entries.writers import lacks_mark_of_writer, must_be_from_memcached
-from gossip.store.retention.kinds import COUNTER_TTL
-from gossip.store.retention.small_kinds import Unstored
+from gossip.store.retention.kinds import COUNTER_TTL, KeptSizes
 from gossip.store.store import Store
 
 
 class Marker:
     """Makes the attributes for the values of one store. Takes no lock."""
 
-    def __init__(self, store: Store, unstored: Unstored | None = None) -> None:
+    def __init__(self, store: Store, unstored: KeptSizes | None = None) -> None:
         """A caller that marks many values before it stores them passes `unstored`, so that they count."""
         self.policy_of = policy_by_key(store.eviction_policy, store.cache_prefixes)
         self._small_kinds = store.small_kinds if store.small_kinds.is_enabled else None

@@ -14,7 +14,6 @@ Invariants:
 """
 
 import random
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import cached_property
@@ -28,7 +27,7 @@ from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
 from gossip.store.retention.blind_deletes import Situation
-from gossip.store.retention.small_kinds import Unstored
+from gossip.store.retention.kinds import KeptSizes
 from gossip.store.store import Store
 
 _SHARD_BYTES = 19
@@ -110,7 +109,7 @@ class Draft:
         """The keys that the current command has passed to `write_droppable`."""
         self._command_has_read = False
         self._command_may_use_reserve = False
-        self.unstored_kinds: Unstored = Counter()
+        self.unstored_kinds = KeptSizes()
         """The values that the commands have marked as kept."""
         self._read_keys = 0
         """Number of keys that were read from the store after the snapshot."""

@@ -14,7 +14,6 @@ Invariants:
 
 import io
 import re
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -42,6 +41,7 @@ from gossip.net.http.response import OCTET_STREAM, HttpError, Response
 from gossip.parsing.json_fields import AmbiguousField, FieldNames
 from gossip.store.entries.entry import MAX_KEY_BYTES, Entry, effective_expiry, entry_size
 from gossip.store.errors import WriteRefused
+from gossip.store.retention.kinds import KeptSizes
 from gossip.store.store import Store
 
 PAGE_BYTES = 256 * 1024
@@ -198,7 +198,7 @@ def parse_records(store: Store, body: bytes, first_line: int) -> list[_Record]:
     """
     if body.count(b"\n", 0, -1) >= MAX_ITEMS:
         raise HttpError(413, f"send up to {MAX_ITEMS} lines in one request")
-    records, marker = [], Marker(store, unstored=Counter())
+    records, marker = [], Marker(store, unstored=KeptSizes())
     for number, line in enumerate(io.BytesIO(body), first_line):
         try:
             if not line.isspace():

@@ -7,7 +7,8 @@ A value is in one of three groups:
 - a *fixed* value, which is never evicted: an HTTP client's, or a Redis client's without a TTL
 
 A value has two kinds. Its *broad kind* is all values with a similar TTL and size. Its *narrow kind* is those among them
-whose keys begin with the same word. Fixed values have kinds of their own.
+whose keys begin with the same word. The narrow kinds of one broad kind are *siblings*. Fixed values have kinds of their
+own.
 
 A narrow kind's *demand* is what it would take if nothing were evicted. Twenty cached kinds and the sessions may each
 hold a twentieth of a full map, but only the cached kinds have more demand.
@@ -23,6 +24,7 @@ Invariants:
 
 import math
 import re
+from dataclasses import dataclass, field
 from zlib import crc32
 
 from gossip.clock import MICROS, UnixMicros
@@ -76,16 +78,34 @@ def narrow_kind(key: bytes, broad: Kind) -> Kind:
     return broad + 1 + (crc32(word[0]) % _WORDS if word else _WORDS)
 
 
-def is_narrow(kind: Kind) -> bool:
-    """Returns whether a kind is a narrow one."""
-    return kind % (2 * _WORDS) > 0
-
-
 def ttl_of(key: bytes, entry: Entry, expiry: UnixMicros) -> int:
     """Returns the `ttl_micros` of a stored value with this expiry. A renewal lengthens it, as the timestamp stays."""
     if not expiry:
         return 0
     return COUNTER_TTL if key[0] == INTERNAL or may_be_anchor(entry) else expiry - entry.stamp
+
+
+@dataclass(slots=True)
+class KeptSizes:
+    """Adds up the sizes of kept values by kind."""
+
+    total: int = 0
+    by_narrow: dict[Kind, int] = field(default_factory=dict)
+    _by_broad: dict[Kind, int] = field(default_factory=dict)
+    _narrow_counts: dict[Kind, int] = field(default_factory=dict)
+    """For each broad kind, the number of its narrow kinds that have kept values."""
+
+    def add(self, broad: Kind, narrow: Kind, size: int) -> None:
+        """Adds a value's size, or with a negative size removes it."""
+        self.total += size
+        _add(self._by_broad, broad, size)
+        if _add(self.by_narrow, narrow, size) in (0, size):
+            _add(self._narrow_counts, broad, 1 if size > 0 else -1)
+
+    def of_siblings(self, broad: Kind, narrow: Kind, max_mean: float) -> float:
+        """Returns the size of a narrow kind's siblings, but at most `max_mean` for each of them."""
+        own = self.by_narrow.get(narrow, 0)
+        return min(self._by_broad.get(broad, 0) - own, max_mean * (self._narrow_counts.get(broad, 0) - (own > 0)))
 
 
 class Kinds:
@@ -98,10 +118,12 @@ class Kinds:
         self.large_bytes = LARGE_SHARE * table.max_bytes
         self.min_value_bytes = table.max_bytes // table.max_entries
         self._sample_bytes = [max(1, table.max_bytes // samples) for samples in (SAMPLES_WITHOUT_TTL, SAMPLES)]
+        self.resolution = self._sample_bytes[True]
+        """The size below which a kind with TTLs may not be counted at all."""
         self.sizes: dict[Kind, int] = {}
         """The estimated size of each narrow kind, and of each broad kind of fixed values."""
-        self.kept_sizes: dict[Kind, int] = {}
-        """The estimated size of the kept values of each kind, without shards, which follow their counter."""
+        self.kept = KeptSizes()
+        """The estimated sizes of the kept values, without shards, which follow their counter."""
         self._evicted: dict[Kind, tuple[float, int]] = {}
         """For each narrow kind, the size of its evicted values, and the microseconds in which that decays."""
         self._clock = table.clock
@@ -139,8 +161,7 @@ class Kinds:
             _add(self.sizes, broad, weight)
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)
         elif is_kept_value and key[0] != INTERNAL:
-            _add(self.kept_sizes, broad, weight)
-            _add(self.kept_sizes, narrow, weight)
+            self.kept.add(broad, narrow, weight)
 
     def _weight(self, key: bytes, size: int, expiry: UnixMicros) -> int:
         """Returns the bytes for which a value of this size stands; 0 if it is not counted."""
@@ -163,7 +184,7 @@ class Kinds:
             self._evicted = {
                 narrow: (left, micros)
                 for narrow, (size, micros) in self._evicted.items()
-                if (left := size * math.exp(-elapsed / micros)) > self._sample_bytes[True] / 2
+                if (left := size * math.exp(-elapsed / micros)) > self.resolution / 2
             }
 
     def _if_small(self, size: int) -> int:

@@ -11,7 +11,8 @@ It needs no names of keys, and has three parts:
 
 A kind may take no more of the pool or of the reserve than it leaves free, like a port of a switch with a shared buffer
 (Choudhury and Hahne, dynamic thresholds). So greedy kinds never use them up. A cache whose keys have countless first
-words is countless narrow kinds, so those of one broad kind also count together.
+words is countless narrow kinds, so a kind's siblings count against it. Each counts with at most the kind's own demand,
+so that a few larger siblings don't shut it out.
 
 Invariants:
 
@@ -36,10 +37,10 @@ from gossip.store.retention.capacity import Capacity, Writes
 from gossip.store.retention.kinds import (
     COUNTER_TTL,
     LARGE_SHARE,
+    KeptSizes,
     Kind,
     Kinds,
     broad_kind,
-    is_narrow,
     narrow_kind,
     ttl_of,
 )
@@ -53,10 +54,6 @@ POOL_PART_OF_CACHE = 3 / 4
 MAX_POOL_SHARE = POOL_PART_OF_CACHE * (1 - MAX_SESSION_SHARE)
 """The largest fraction of the map that kept values take."""
 
-SIBLING_WEIGHT = 1 / 2
-"""*Siblings* are the other narrow kinds of a broad kind. Their kept values count against a narrow kind with this
-weight, so a broad kind takes at most two thirds of the pool. At full weight, two caches would shut out a tiny kind."""
-
 MIN_RELEASED_SHARE = 1 / 64
 """The fraction of the map from which outgrown values are worth a scan."""
 
@@ -64,10 +61,6 @@ MAX_RESERVE_SHARE = 1 / 8
 
 NARROW_PART_OF_RESERVE = 1 / 2
 """The fraction of the reserve that a value may use if only its narrow kind is small."""
-
-type Unstored = Counter[Kind]
-"""The bytes that a script or an import has decided to keep but not stored yet: by kind, and in all under `_ALL`."""
-_ALL: Kind = 0
 
 
 def pool_share(fixed_share: float, session_share: float) -> float:
@@ -103,37 +96,41 @@ class SmallKinds:
 
     # Keeping
 
-    def keeps(self, key: bytes, length: int, ttl_micros: int, unstored: Unstored | None = None) -> bool:
-        """Returns whether to keep a Redis client's new value of `length` bytes. If so, adds it to `unstored`."""
+    def keeps(self, key: bytes, length: int, ttl_micros: int, unstored: KeptSizes | None = None) -> bool:
+        """Returns whether to keep a Redis client's new value of `length` bytes.
+
+        `unstored` has the values that a script or an import has decided to keep, but not stored yet. If this value is
+        kept, it is added to them.
+        """
         if is_session_key(key):
             return False
         kinds, broad = self._kinds, broad_kind(length, ttl_micros)
         narrow = narrow_kind(key, broad)
         demand = kinds.demand(narrow) + len(key) + length
         if unstored:
-            demand += unstored[narrow]
-        is_small = demand <= kinds.large_bytes and demand <= self._room(broad, narrow, unstored)
+            demand += unstored.by_narrow.get(narrow, 0)
+        is_small = demand <= kinds.large_bytes and demand <= self._room(broad, narrow, demand, unstored)
         if not (is_small or self._stays_kept(key, length, unstored)):
             return False
-        if unstored is not None:
-            unstored.update(dict.fromkeys((broad, narrow, _ALL), max(len(key) + length, kinds.min_value_bytes)))
+        if unstored:
+            unstored.add(broad, narrow, max(len(key) + length, kinds.min_value_bytes))
         return True
 
-    def _room(self, broad: Kind, narrow: Kind, unstored: Unstored | None) -> float:
-        """Returns the demand up to which a narrow kind is small."""
-        kept = self._kinds.kept_sizes
-        siblings = kept.get(broad, 0) - kept.get(narrow, 0)
+    def _room(self, broad: Kind, narrow: Kind, demand: float, unstored: KeptSizes | None) -> float:
+        """Returns the part of the pool that a narrow kind with this demand may still claim."""
+        max_mean = max(demand, self._kinds.resolution)
+        siblings = self._kinds.kept.of_siblings(broad, narrow, max_mean)
         if unstored:
-            siblings += unstored[broad] - unstored[narrow]
-        return self._free_bytes(unstored) - SIBLING_WEIGHT * siblings
+            siblings += unstored.of_siblings(broad, narrow, max_mean)
+        return self._free_bytes(unstored) - siblings
 
-    def _stays_kept(self, key: bytes, length: int, unstored: Unstored | None) -> bool:
+    def _stays_kept(self, key: bytes, length: int, unstored: KeptSizes | None) -> bool:
         old = self._table.find(key)
         if old is None or old.value is None or not is_kept(old.attributes):
             return False
         return length - len(old.value) <= max(0.0, self._free_bytes(unstored))
 
-    def _free_bytes(self, unstored: Unstored | None = None) -> float:
+    def _free_bytes(self, unstored: KeptSizes | None = None) -> float:
         """Returns the free part of the pool. It is negative if the pool has shrunk below the kept values."""
         version, free = self._measured_pool
         if version != self._kinds.version:
@@ -141,7 +138,7 @@ class SmallKinds:
             pool = pool_share(capacity.fixed_fill(), capacity.share_of(self._lru.sessions))
             free = (pool - capacity.kept_fill()) * self._table.max_bytes
             self._measured_pool = version, free
-        return free - unstored[_ALL] if unstored else free
+        return free - unstored.total if unstored else free
 
     # Releasing
 
@@ -174,15 +171,15 @@ class SmallKinds:
         return self._has_outgrown_its_kept_values(narrow_kind(key, broad))
 
     def _outgrown_bytes(self) -> int:
-        kept = self._kinds.kept_sizes.copy()
-        return sum(size for kind, size in kept.items() if is_narrow(kind) and self._has_outgrown_its_kept_values(kind))
+        kept = self._kinds.kept.by_narrow.copy()
+        return sum(size for kind, size in kept.items() if self._has_outgrown_its_kept_values(kind))
 
     def _has_outgrown_its_kept_values(self, narrow: Kind) -> bool:
         # Sessions that have only just become a large kind stay kept. And a kind is released only while it would gain no
         # new kept values, so that its values don't change back and forth.
         demand = self._kinds.demand(narrow)
         gains_none = demand > self._kinds.large_bytes or self._free_bytes() < 0
-        return gains_none and demand > 2 * self._kinds.kept_sizes.get(narrow, 0)
+        return gains_none and demand > 2 * self._kinds.kept.by_narrow.get(narrow, 0)
 
     # The reserve
 
@@ -223,19 +220,20 @@ class SmallKinds:
     def _check_growth(self, writes: Iterable[tuple[bytes, int, int, int]]) -> None:
         """`writes` has the key, length, expiry and growth of each fixed value."""
         kinds, max_bytes, now = self._kinds, self._table.max_bytes, self._table.clock.wall()
-        growth: Unstored = Counter()
+        growth, total = Counter[Kind](), 0
         written: dict[tuple[Kind, Kind], bytes] = {}
         for key, length, expiry, added in writes:
             if added > 0 and (name := client_key(key)):
                 broad = broad_kind(length, expiry and expiry - now, is_fixed=True)
                 narrow, size = narrow_kind(name, broad), max(added, kinds.min_value_bytes)
-                growth.update({broad: size, narrow: size, _ALL: added})
+                growth.update({broad: size, narrow: size})
+                total += added
                 written[broad, narrow] = name
         if not written or not (reserve := max_bytes * self.reserve):
             return
-        if self._capacity.unevictable_fill(more_bytes=growth[_ALL]) > 1:
+        if self._capacity.unevictable_fill(more_bytes=total) > 1:
             return  # `Capacity` refuses these writes whatever their kinds
-        free = max_bytes * self.unclaimed - growth[_ALL]
+        free = max_bytes * self.unclaimed - total
         narrow_free = free - (1 - NARROW_PART_OF_RESERVE) * reserve
         for (broad, narrow), key in written.items():
             broad_size, narrow_size = (kinds.sizes.get(kind, 0) + growth[kind] for kind in (broad, narrow))

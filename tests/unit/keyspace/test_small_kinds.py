@@ -6,6 +6,7 @@ import random
 import pytest
 
 from gossip.clock import MICROS
+from gossip.store.retention.kinds import KeptSizes
 from gossip.store.table import StoreLimits
 from tests.support.messages import Like
 from tests.support.nodes import wait_until
@@ -91,13 +92,14 @@ def test_cache_with_countless_first_words_leaves_room_for_small_kinds():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("words", [2, 3, 5])
-def test_cache_with_several_first_words_leaves_room_for_sessions_with_its_ttl_and_size(words):
+@pytest.mark.parametrize(("words", "sessions"), [(1, 35), (2, 18), (3, 14), (5, 10)])
+def test_cache_with_several_first_words_leaves_room_for_sessions_with_its_ttl_and_size(words, sessions):
+    """The cache's first values are not released yet."""
     with new_pod() as pod:
         pod.redis.pipeline([("SETEX", f"{'ghijk'[n % words] * 4}:{n}", 3600, VALUE) for n in range(60)])
-        write(pod, "user:{}", 4, "EX", 3600, value="v" * 200)
+        write(pod, "user:{}", sessions, "EX", 3600, value="v" * 200)
         write(pod, "page:{}", 300, "EX", 60)
-        assert left(pod, "user:{}", 4) == 4
+        assert left(pod, "user:{}", sessions) == sessions
 
 
 @pytest.mark.slow
@@ -228,7 +230,7 @@ def test_counts_return_to_zero_when_all_values_have_gone():
         pod.redis.ask("FLUSHALL")
         pod.api.store.remove_expired()
         kinds = pod.api.store.small_kinds._kinds
-        assert (kinds.sizes, kinds.kept_sizes, kinds.kept_bytes, kinds.kept_entries) == ({}, {}, 0, 0)
+        assert (kinds.sizes, kinds.kept, kinds.kept_bytes, kinds.kept_entries) == ({}, KeptSizes(), 0, 0)
 
 
 # The reserve
