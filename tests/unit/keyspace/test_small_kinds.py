@@ -8,6 +8,7 @@ import pytest
 from gossip.clock import MICROS
 from gossip.store.retention.kinds import KeptSizes
 from gossip.store.table import StoreLimits
+from tests.support import caches
 from tests.support.messages import Like
 from tests.support.nodes import wait_until
 from tests.support.scripts import needs_lupa
@@ -100,6 +101,16 @@ def test_cache_with_several_first_words_leaves_room_for_sessions_with_its_ttl_an
         write(pod, "user:{}", sessions, "EX", 3600, value="v" * 200)
         write(pod, "page:{}", 300, "EX", 60)
         assert left(pod, "user:{}", sessions) == sessions
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ttl", "percent"), [(86_400, 3), (4_800, 1)], ids=["another TTL", "the TTL of four kinds"])
+def test_sessions_have_less_room_while_a_cache_of_twenty_kinds_first_fills_the_map(ttl, percent):
+    with Pod(Cluster(1, StoreLimits(store_bytes=1_000_000)).first) as pod:
+        pod.redis.pipeline([caches.twenty_kinds(n).command for n in range(450)])
+        write(pod, "{:032x}", 50, "EX", ttl)
+        pod.redis.pipeline([caches.twenty_kinds(n).command for n in range(450, 900)])
+        assert round(left(pod, "{:032x}", 50) / 10) == percent
 
 
 @pytest.mark.slow
