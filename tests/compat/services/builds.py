@@ -11,13 +11,15 @@ import subprocess
 from pathlib import Path
 
 from tests.packaging.docs.markdown import text_of
+from tests.support.go import run_go
 from tests.support.programs import program
 
 HERE = Path(__file__).parent
 BUILD_SECONDS = 900
 """The first build downloads the libraries."""
 
-QUICK_START = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"
+_LEAN_JVM = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"
+QUICK_START = *_LEAN_JVM, "-Xmx256m"
 """Options with which a JVM starts in half the CPU time."""
 
 _GO_TAGS = "-tags=nomsgpack"
@@ -44,24 +46,20 @@ def _copy(language: str, folder: Path) -> Path:
     return copy
 
 
-def _run(command: list[str], folder: Path, **variables: str) -> None:
-    done = subprocess.run(
-        command, cwd=folder, env=os.environ | variables, capture_output=True, text=True, timeout=BUILD_SECONDS
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
 def build_go(folder: Path, name: str) -> list[str]:
     """Builds and vets a program of the Go module, and returns the command that runs it."""
     module = _copy("go", folder)
-    _run([program("go"), "build", _GO_TAGS, "-o", str(folder / name), f"./{name}"], module, CGO_ENABLED="0")
-    _run([program("go"), "vet", _GO_TAGS, f"./{name}"], module, CGO_ENABLED="0")
+    run_go("build", _GO_TAGS, "-o", str(folder / name), f"./{name}", folder=module)
+    run_go("vet", _GO_TAGS, f"./{name}", folder=module)
     return [str(folder / name)]
 
 
 def _maven(folder: Path, module: str, *arguments: str) -> Path:
     project = _copy("java", folder)
-    _run([program("mvn"), "--batch-mode", "--quiet", f"--projects={module}", *arguments], project)
+    command = [program("mvn"), "--batch-mode", "--quiet", f"--projects={module}", *arguments]
+    environ = os.environ | {"MAVEN_OPTS": " ".join([*_LEAN_JVM, os.environ.get("MAVEN_OPTS", "")])}
+    done = subprocess.run(command, cwd=project, env=environ, capture_output=True, text=True, timeout=BUILD_SECONDS)
+    assert done.returncode == 0, done.stdout + done.stderr
     return project / module / "target"
 
 

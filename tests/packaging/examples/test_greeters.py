@@ -24,6 +24,7 @@ from gossip.client import Client
 from tests.packaging.docs.markdown import EXAMPLES, examples
 from tests.support.deployment import Deployment
 from tests.support.freezing import freeze
+from tests.support.go import GO_VARIABLES, run_go
 from tests.support.margins import Stopwatch, assert_below
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -45,7 +46,7 @@ def gson():
 @pytest.fixture(scope="module")
 def go_command(tmp_path_factory):
     binary = str(tmp_path_factory.mktemp("go") / "greeter")
-    run(program("go"), "build", "-o", binary, str(ROOT / "examples/go/main.go"), seconds=600)
+    run_go("build", "-o", binary, str(ROOT / "examples/go/main.go"))
     return [binary]
 
 
@@ -331,7 +332,7 @@ def test_readme_command_runs_the_service_beside_three_nodes(language):
     assert language != "java" or gson() in arguments
     ports = free_ports(7)
     first = next(port for port in ports if {*range(port, port + 4)} <= {*ports})
-    environ = {**os.environ, "PORT": str(first), "PYTHONPATH": str(ROOT)}
+    environ = {**os.environ, **GO_VARIABLES, "PORT": str(first), "PYTHONPATH": str(ROOT)}
 
     def prints_as_shown(example):
         line = re.sub(r":800(\d)", lambda match: f":{first + int(match[1])}", example.command)
@@ -358,7 +359,6 @@ def test_readme_command_runs_the_service_beside_three_nodes(language):
 
 def test_go_and_java_pass_their_linters(tmp_path):
     assert run(program("gofmt"), "-l", str(ROOT / "examples/go")) == b""
-    without_c_compiler = "env", "CGO_ENABLED=0"
-    run(*without_c_compiler, program("go"), "vet", str(ROOT / "examples/go/main.go"), seconds=600)
+    run_go("vet", str(ROOT / "examples/go/main.go"))
     options = "-Xlint:all", "-Werror", "--release", "25", "-cp", gson(), "-d", str(tmp_path)
     run(program("javac"), *options, str(ROOT / "examples/java/Greeter.java"), seconds=600)
