@@ -118,11 +118,13 @@ class FeatureHooks(Hooks):
         # The attributes are decoded once for all features, because each write runs this at each node.
         old_expiry = old_use = new_expiry = new_use = 0
         if old and old.value is not None:
-            old_expiry, old_use = expiry_and_last_use(old)
+            if old.attributes:
+                old_expiry, old_use = expiry_and_last_use(old)
             if self._kinds:
                 self._kinds.count(key, old, old_expiry, old_use, -1)
         if new and new.value is not None:
-            new_expiry, new_use = expiry_and_last_use(new)
+            if new.attributes:
+                new_expiry, new_use = expiry_and_last_use(new)
             if self._kinds:
                 self._kinds.count(key, new, new_expiry, new_use, 1)
 

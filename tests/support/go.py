@@ -1,4 +1,4 @@
-"""Runs the Go toolchain so that all tests share one build cache. Compiling is most of their CPU time."""
+"""Runs Go with the same flags in all tests, so that they reuse each other's compiled packages."""
 
 import fcntl
 import os
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.programs import program
 
-GO_VARIABLES = {"CGO_ENABLED": "0", "GOFLAGS": "-buildvcs=false '-gcflags=all=-N -l -dwarf=false'"}
+GO_VARIABLES = {"CGO_ENABLED": "0", "GOFLAGS": os.environ.get("GOFLAGS", "") + " '-gcflags=all=-N -l -dwarf=false'"}
 """Without optimizations and debug information, a build takes half of the CPU time."""
 
 _TIMEOUT_SECONDS = 900

@@ -103,7 +103,7 @@ class KeptSizes:
             _add(self._narrow_counts, broad, 1 if size > 0 else -1)
 
     def of_siblings(self, broad: Kind, narrow: Kind, max_mean: float) -> float:
-        """Returns the size of a narrow kind's siblings, but at most `max_mean` for each of them."""
+        """Returns the total size of a narrow kind's siblings, but at most their number times `max_mean`."""
         own = self.by_narrow.get(narrow, 0)
         return min(self._by_broad.get(broad, 0) - own, max_mean * (self._narrow_counts.get(broad, 0) - (own > 0)))
 
@@ -119,7 +119,7 @@ class Kinds:
         self.min_value_bytes = table.max_bytes // table.max_entries
         self._sample_bytes = [max(1, table.max_bytes // samples) for samples in (SAMPLES_WITHOUT_TTL, SAMPLES)]
         self.resolution = self._sample_bytes[True]
-        """The size below which a kind with TTLs may not be counted at all."""
+        """Sampling can miss a kind with TTLs that has fewer bytes than this."""
         self.sizes: dict[Kind, int] = {}
         """The estimated size of each narrow kind, and of each broad kind of fixed values."""
         self.kept = KeptSizes()

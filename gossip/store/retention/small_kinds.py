@@ -11,8 +11,8 @@ It needs no names of keys, and has three parts:
 
 A kind may take no more of the pool or of the reserve than it leaves free, like a port of a switch with a shared buffer
 (Choudhury and Hahne, dynamic thresholds). So greedy kinds never use them up. A cache whose keys have countless first
-words is countless narrow kinds, so a kind's siblings count against it. Each counts with at most the kind's own demand,
-so that a few larger siblings don't shut it out.
+words is countless narrow kinds, so a kind's siblings count against it. Their total is capped at their number times the
+kind's demand, so that a few large siblings don't shut out a small kind.
 
 Invariants:
 
@@ -112,12 +112,12 @@ class SmallKinds:
         is_small = demand <= kinds.large_bytes and demand <= self._room(broad, narrow, demand, unstored)
         if not (is_small or self._stays_kept(key, length, unstored)):
             return False
-        if unstored:
+        if unstored is not None:
             unstored.add(broad, narrow, max(len(key) + length, kinds.min_value_bytes))
         return True
 
     def _room(self, broad: Kind, narrow: Kind, demand: float, unstored: KeptSizes | None) -> float:
-        """Returns the part of the pool that a narrow kind with this demand may still claim."""
+        """Returns the free bytes of the pool, minus the capped size of a narrow kind's siblings."""
         max_mean = max(demand, self._kinds.resolution)
         siblings = self._kinds.kept.of_siblings(broad, narrow, max_mean)
         if unstored:

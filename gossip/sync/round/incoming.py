@@ -28,8 +28,10 @@ class IncomingComparisons:
         """By the peer's node ID."""
 
     def record(self, request: Message, reply: Message, epoch: int) -> UnixMicros | None:
-        """Records an exchange. If it completes a comparison, so that the peer has no more to send, returns the peer's
-        time of the opening; otherwise None."""
+        """Records an exchange. Returns None unless it completes a comparison, so that the peer has no more to send.
+
+        Then it returns when the comparison opened, by the peer's clock.
+        """
         peer = request.sender
         running = self._running.pop(peer.node_id, None)
         if request.kind is Kind.OPENING:
