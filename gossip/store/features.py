@@ -117,17 +117,20 @@ class FeatureHooks(Hooks):
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         # The attributes are decoded once for all features, because each write runs this at each node.
         old_expiry = old_use = new_expiry = new_use = 0
-        if old and old.value is not None:
-            if old.attributes:
-                old_expiry, old_use = expiry_and_last_use(old)
-            if self._kinds:
-                self._kinds.count(key, old, old_expiry, old_use, -1)
-        if new and new.value is not None:
-            if new.attributes:
-                new_expiry, new_use = expiry_and_last_use(new)
-            if self._kinds:
-                self._kinds.count(key, new, new_expiry, new_use, 1)
+        if old and old.attributes and old.value is not None:
+            old_expiry, old_use = expiry_and_last_use(old)
+        if new and new.attributes and new.value is not None:
+            new_expiry, new_use = expiry_and_last_use(new)
 
+        if kinds := self._kinds:
+            before = kinds.sample(key, old, old_expiry, old_use) if old and old.value is not None else None
+            after = kinds.sample(key, new, new_expiry, new_use) if new and new.value is not None else None
+            if before != after:  # most overwrites change no kind's size
+                kinds.replace(key, before, after)
+            if old and old_expiry and not old_use:
+                kinds.count_if_kept(key, old, -1)
+            if new and new_expiry and not new_use:
+                kinds.count_if_kept(key, new, 1)
         if (old and old.value is None) or (new and new.value is None):
             self._tombstones.on_change(key, old, new)
         if old_expiry != new_expiry:

@@ -64,6 +64,9 @@ _first_word = re.compile(
 type Kind = int
 """Identifies a broad or a narrow kind. The kinds of fixed values are negative."""
 
+type Sample = tuple[Kind, int, bool]
+"""A counted value's broad kind, the bytes for which it stands, and whether it is kept."""
+
 
 def broad_kind(length: int, ttl_micros: int, is_fixed: bool = False) -> Kind:
     """Returns the broad kind of a value of `length` bytes. `ttl_micros` is 0 without a TTL, or `COUNTER_TTL`."""
@@ -141,27 +144,41 @@ class Kinds:
         evicted = self._evicted.get(narrow)
         return self.sizes.get(narrow, 0) + (evicted[0] if evicted else 0)
 
-    def count(self, key: bytes, entry: Entry, expiry: UnixMicros, used: UnixMicros, sign: int) -> None:
-        """Adds a stored value with this expiry and last use to its kinds, or with the `sign` -1 removes it."""
-        size = len(key) + len(entry.value or b"") + len(entry.attributes)
-        if is_kept_value := expiry and not used and is_kept(entry.attributes):
-            self.kept_bytes += sign * size
-            self.kept_entries += sign
+    def sample(self, key: bytes, entry: Entry, expiry: UnixMicros, used: UnixMicros) -> Sample | None:
+        """Returns how a stored value with this expiry and last use is counted; None if it is not."""
+        length = len(entry.value or b"")
+        size = len(key) + length + len(entry.attributes)
         # `_weight` is inlined here as far as most values get, because each write runs this twice at each node.
         draw = crc32(key) % self._sample_bytes[expiry > 0]
-        if (draw >= size and draw >= self.min_value_bytes) or not (name := client_key(key)):
-            return
-        self.version += 1
-        weight, is_fixed = sign * self._weight(key, size, expiry), not (used or is_kept_value)
-        broad = broad_kind(len(entry.value or b""), ttl_of(key, entry, expiry), is_fixed)
-        narrow = narrow_kind(name, broad)
+        if draw >= size and draw >= self.min_value_bytes:
+            return None
+        is_kept_value = expiry > 0 and not used and is_kept(entry.attributes)
+        broad = broad_kind(length, ttl_of(key, entry, expiry), is_fixed=not (used or is_kept_value))
+        return broad, self._weight(key, size, expiry), is_kept_value
+
+    def replace(self, key: bytes, old: Sample | None, new: Sample | None) -> None:
+        """Counts a change of the key's value."""
+        if name := client_key(key):
+            self.version += 1
+            for sign, sample in ((1, new), (-1, old)):  # in this order, the kind is never empty in between
+                if sample:
+                    broad, weight, is_kept_value = sample
+                    self._count(broad, narrow_kind(name, broad), sign * weight, is_kept_value and key[0] != INTERNAL)
+
+    def _count(self, broad: Kind, narrow: Kind, weight: int, is_kept_value: bool) -> None:
         if not (total := _add(self.sizes, narrow, weight)):
             self._evicted.pop(narrow, None)  # as after a flush, which would have deleted the evicted values, too
-        if is_fixed:
+        if broad < 0:
             _add(self.sizes, broad, weight)
             self.small_fixed_bytes += self._if_small(total) - self._if_small(total - weight)
-        elif is_kept_value and key[0] != INTERNAL:
+        elif is_kept_value:
             self.kept.add(broad, narrow, weight)
+
+    def count_if_kept(self, key: bytes, entry: Entry, sign: int) -> None:
+        """Adds a stored value to `kept_bytes` and `kept_entries` if it is kept, or with the `sign` -1 removes it."""
+        if is_kept(entry.attributes):
+            self.kept_bytes += sign * entry_size(key, entry)
+            self.kept_entries += sign
 
     def _weight(self, key: bytes, size: int, expiry: UnixMicros) -> int:
         """Returns the bytes for which a value of this size stands; 0 if it is not counted."""
