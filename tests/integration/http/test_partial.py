@@ -100,6 +100,7 @@ def test_size_of_a_head_in_chunks_is_limited(step: int) -> None:
 
 def test_duration_includes_the_arrival_of_all_chunks_but_no_idle_time(process_clock, monkeypatch):
     monkeypatch.setattr("gossip.observability.metrics.monotonic", process_clock)
+    monkeypatch.setattr("gossip.net.http.timed_socket.TimedSocket.last_arrival", process_clock)  # Linux's is real time
     with serving() as server, connect(server) as client:
         for count in (1, 2):
             process_clock.now += 5

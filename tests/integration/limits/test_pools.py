@@ -138,7 +138,8 @@ def test_full_small_map_with_a_pool_and_the_doctor_lives_in_88_mebibytes_and_war
     node, *_ = start("--max-store-bytes=4Mi", "--redis-port=0", "--memcached-port=0", prefix=container)
     for first in range(0, 65_000, 1000):
         batch = {f"key:{number:06}": {"value": "0123456789"} for number in range(first, first + 1000)}
-        assert requests.post(f"{node.url}/map?ttl=3600", json=batch, timeout=60).status_code == 200
+        # Without the wait, rounds carry the backlog, and take up to 16 MiB more, depending on the peers' speed.
+        assert requests.post(f"{node.url}/map?ttl=3600&wait=all", json=batch, timeout=60).ok
     assert requests.get(f"{node.url}/keys", timeout=60).status_code == 200
     pool = open_pool(stack, node, 500)
     doctor = [*container, sys.executable, ROOT / "gossipcar.py", "doctor", f"--url={node.url}"]

@@ -354,6 +354,7 @@ def background_writes(node: FakeNode, per_second: int) -> Iterator[None]:
         writer.join()
 
 
+@pytest.mark.alone
 def test_page_stays_responsive_with_a_thousand_changes_per_second(browser: Browser, node: FakeNode) -> None:
     def change_count() -> int:
         (state,) = browser.texts("#changes-state")
