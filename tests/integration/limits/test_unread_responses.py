@@ -4,13 +4,14 @@ import time
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 import requests
 
 from tests.support.hostile.attack import TIMEOUT_SECONDS, Attack, UnreadingClient
 from tests.support.messages import Like
-from tests.support.nodes import RunningNode
+from tests.support.nodes import RunningNode, wait_until
 from tests.support.watcher import Watcher
 
 pytestmark = pytest.mark.cpu
@@ -40,8 +41,9 @@ def test_requests_for_long_keys(node: RunningNode, attack: Callable[..., Attack]
         for _ in range(60):
             UnreadingClient(stack, node.client_port, get("/keys?limit=10000"))
         others.last()
-    listed = requests.get(f"{node.url}/keys?limit=10000&prefix=long+1", timeout=TIMEOUT_SECONDS).json()["keys"]
-    assert [len(key) for key in listed] == [65_007] * 10
+    list_keys = partial(requests.get, f"{node.url}/keys?limit=10000&prefix=long+1", timeout=TIMEOUT_SECONDS)
+    wait_until(lambda: list_keys().status_code != 503, what="the end of the requests that still wait for memory")
+    assert [len(key) for key in list_keys().json()["keys"]] == [65_007] * 10
 
 
 def test_watchers_that_each_read_another_event_slowly(node: RunningNode, attack: Callable[..., Attack]) -> None:
