@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import integer_of
-from gossip.store.entries.attributes import split_attributes
+from gossip.store.entries.attributes import replace_lineage_times, split_attributes
 from gossip.store.entries.entry import DERIVED_ORIGIN, Condition, Entry, has_value
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
@@ -34,7 +34,7 @@ _SHARD_BYTES = 19
 """The fewest bytes that a shard takes besides its internal key and its amount. So a draft may exceed the store's
 limit by a few bytes per new shard, once."""
 
-_INHERITED_BYTES = len(encode_shadowed_expiry(1))
+_INHERITED_BYTES = len(replace_lineage_times(encode_shadowed_expiry(1), birth=1, cut=1))
 """The most bytes of attributes that the store adds to a write."""
 
 _KEY_STATE_BYTES = 400
@@ -460,7 +460,7 @@ class Draft:
             if state.item and not state.is_fold:
                 value, attributes = state.item
                 if value is not None or self._has_stored_value(key):
-                    attributes = store.expiry.inherit(key, store.get_stored(key), attributes)
+                    attributes = store.inherit(key, store.get_stored(key), attributes)
                     sizes[key] = store.capacity.size_of(key, value, attributes)
             if state.replays and state.is_incremented:
                 shard_key = store.counters.own_shard_key(key)

@@ -1,4 +1,4 @@
-"""The rules that TTLs, eviction, counters, blind deletes, listings and watchers add to the plain map (`hooks.py`).
+"""The rules that TTLs, eviction, counters, blind deletes, lifts, listings and watchers add to the map (`hooks.py`).
 
 The hooks of a change, of a merge and of a diff each stand in the order in which they run, and so do their steps.
 
@@ -36,6 +36,7 @@ from gossip.store.extension import ExtensionSlot
 from gossip.store.hooks import Hooks, Items
 from gossip.store.keys.flags import FLAG_PREFIX, FlagIndex
 from gossip.store.keys.listing import KeyListing
+from gossip.store.lifts import Lifts
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.maintenance.gc_freeze import GcFreezer
 from gossip.store.maintenance.passes import Maintenance
@@ -78,6 +79,7 @@ class FeatureHooks(Hooks):
         maintenance: Maintenance,
         clock_repair: ClockRepair,
         blind_deletes: BlindDeletes,
+        lifts: Lifts,
     ) -> None:
         """`census` is None if the store has no cache prefixes, and `kinds` if its settings ignore kinds."""
         self._table = table
@@ -96,6 +98,7 @@ class FeatureHooks(Hooks):
         self._maintenance = maintenance
         self._clock_repair = clock_repair
         self._blind_deletes = blind_deletes
+        self._lifts = lifts
         self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
         self._gc_freezer = GcFreezer(table)
         self._listeners: list[ChangeListener] = []
@@ -239,6 +242,10 @@ class FeatureHooks(Hooks):
         if old is None or old.value is None or old.stamp != REVISED_SEED_TIME:
             return False
         return self._tombstones.is_purged_leftover(key, tombstone) and last_use(old) > absent_since(tombstone)
+
+    @override
+    def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
+        return self._lifts.combine(key, winner, loser, now)
 
     @override
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:

@@ -1,7 +1,7 @@
 """The boundary of the core: the points at which features take part in the table, the merge and the diff.
 
 The defaults add nothing, and so give a plain map in which the last write wins. `features.py` has the overrides for
-TTLs, eviction, counters, blind deletes, listings and watchers.
+TTLs, eviction, counters, blind deletes, lifts, listings and watchers.
 """
 
 from gossip.clock import UnixMicros
@@ -48,6 +48,10 @@ class Hooks:
         An ignored entry is still acked. The peer must remove it by the same rule, or the two maps never agree.
         """
         return entry
+
+    def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
+        """Returns `winner`, the newest of a key's two entries, or an entry that beats it and must replace both."""
+        return winner
 
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
         """May update the stored entry `old` from a peer's entry that has lost against it."""

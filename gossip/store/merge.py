@@ -84,7 +84,7 @@ class MergeResult:
 
 
 class Merger:
-    """Merges entries of peers into a table. Private methods need the table's lock held."""
+    """Merges entries of peers into a table. Methods need the table's lock held, unless they say otherwise."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
@@ -116,11 +116,20 @@ class Merger:
             old = table.find(key)
             if entry is None:
                 result.ignored += 1
-            elif old and newest(old, entry) is old:
+            elif old is None or (winner := self.join(key, old, entry, now)) is entry:
+                self._store(key, entry, old, now, result)
+            elif winner is old:
                 hooks.on_loss(key, entry, old, result.changed)
                 result.ignored += 1
-            else:
-                self._store(key, entry, old, now, result)
+            else:  # no peer has this entry yet
+                self._store(key, winner, old, now, result)
+                result.changed.append(key)
+                table.outbox.add(key)
+
+    def join(self, key: bytes, old: Entry, new: Entry, now: UnixMicros) -> Entry:
+        """Returns the entry that replaces two entries of a key: the newest, unless a hook makes another one of both."""
+        winner = newest(old, new)
+        return self._table.hooks.combine(key, winner, new if winner is old else old, now)
 
     def _store(self, key: bytes, entry: Entry, old: Entry | None, now: UnixMicros, result: MergeResult) -> None:
         """Replaces `old` by a peer's newer entry, unless a hook drops that entry, or it must be refused."""

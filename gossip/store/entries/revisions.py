@@ -1,9 +1,12 @@
-"""The positions of revisions and anchors in the order of last write wins (see `gossip.store.retention.ttl`).
+"""The positions of revisions (`gossip.store.retention.ttl`), anchors and lifts in the order of last write wins.
 
 Entries are ordered by timestamp, then origin. Read together as one integer, these two are an entry's *position*. A
 revision has the position right after the entry that it revises: the same timestamp, and the origin plus one. Node IDs
 have 64 random bits, so no write lies in between. An attribute holds the *revision number*, which says how many
 positions back the original write is.
+
+A node *lifts* a result that this order would lose: it stores the result with the timestamp of the entry that has won,
+and with a higher origin. To a node that doesn't know why, the lifted entry is one more write.
 
 Invariants:
 
@@ -12,7 +15,9 @@ Invariants:
 - Deterministic: nodes that revise the same entry reach the same position, and the later expiry then wins.
 """
 
-from gossip.store.entries.attributes import has_revision
+from zlib import crc32
+
+from gossip.store.entries.attributes import has_revision, without_revision
 from gossip.store.entries.entry import MAX_ORIGIN, MAX_REVISION, REVISED_SEED_TIME, SEED_TIME, Entry, WriteId
 
 ANCHOR_VALUE = b"0"
@@ -37,6 +42,16 @@ def anchor_base(absent: WriteId) -> WriteId:
     anchor is never mistaken for a revision of the deleted or expired value.
     """
     return divmod(_position(absent) + MAX_REVISION + 1, _POSITIONS_PER_STAMP)
+
+
+def lift(winner: Entry, value: bytes | None, attributes: bytes) -> Entry:
+    """Returns an entry that beats `winner` and its revisions, and loses to each later write.
+
+    Its position depends on its content, because deltas, votes and WATCH tell values apart by their positions.
+    """
+    attributes = without_revision(attributes)
+    distance = MAX_REVISION + 1 + crc32(attributes, crc32(value or b""))
+    return Entry(*divmod(_position(winner.write_id) + distance, _POSITIONS_PER_STAMP), value, attributes)
 
 
 def revisions_between(earlier: WriteId, later: WriteId, number: int) -> int:

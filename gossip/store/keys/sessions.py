@@ -1,7 +1,7 @@
 """Tells from a key's name whether it is a *session key*.
 
-The answer changes only the order of eviction, how much room the key's deletes get in a fault, and whether a rewrite of
-the same bytes is a renewal.
+The answer changes only the order of eviction, whether a rewrite of the same bytes is a renewal, and how the key's
+deletes fare in a fault: they get room of their own, and win over later changes (`gossip.store.entries.lineage`).
 
 The table is part of the peer protocol: nodes must agree on it, or they evict different entries. A wrong guess costs
 little. A cache that looks like sessions fills their half of the map, and all values are then evicted in LRU order.

@@ -20,6 +20,7 @@ from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import decode_shard, encode_shard
 from gossip.store.entries.attributes import expiry_of, replace_expiry, replace_last_use, revision_of
 from gossip.store.entries.entry import INTERNAL, NEVER, Entry, last_use, latest_time
+from gossip.store.entries.lineage import move_lineage
 from gossip.store.maintenance.passes import Maintenance
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.table import LOCK_BATCH_SIZE, Table
@@ -107,8 +108,8 @@ class ClockRepair:
 def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> Entry:
     """Returns an entry written while the clock was `micros` ahead, with its times moved back that much.
 
-    These are its timestamp, last use and expiry. A timestamp or last use up to `latest_known` stays, because peers may
-    have accepted it.
+    These are its timestamp, last use, expiry and lineage. A time up to `latest_known`, other than the expiry, stays,
+    because peers may have accepted it.
     """
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
@@ -121,6 +122,7 @@ def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> 
     if stamp <= latest_known:
         return entry._replace(attributes=attributes)
     stamp -= micros
+    attributes = move_lineage(attributes, lambda time: time - micros if time > latest_known else time)
     shard = decode_shard(key, entry) if key[0] == INTERNAL else None
     if shard:
         base = shard.base

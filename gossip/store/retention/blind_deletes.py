@@ -31,6 +31,7 @@ from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.counters.pn_counter import CounterShards, client_key
 from gossip.store.entries.entry import INTERNAL, Entry, has_value
+from gossip.store.entries.lineage import lineage_of
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.entries.tombstone_rules import encode_blind
 from gossip.store.hooks import Items
@@ -159,12 +160,12 @@ class BlindDeletes:
         return False
 
     def _is_older_value(self, name: bytes, parts: Items, stamp: UnixMicros) -> bool:
-        """Returns whether any of `parts`, the plain entry and shards of `name`, is a value from before `stamp`."""
+        """Returns whether any of `parts`, the plain entry and shards of `name`, is a value born before `stamp`."""
         # An anchor has an old timestamp even if its counter began after the delete. Only its shards tell.
         has_shards = name in self._shards.counter_keys or any(key[0] == INTERNAL for key, _ in parts)
         now = self._table.clock.wall()
         return any(
-            entry.stamp < stamp and has_value(entry, now) and not (has_shards and may_be_anchor(entry))
+            has_value(entry, now) and lineage_of(entry).birth < stamp and not (has_shards and may_be_anchor(entry))
             for _, entry in parts
         )
 

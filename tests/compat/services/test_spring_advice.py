@@ -231,29 +231,19 @@ def test_quick_requests_lose_no_change(pods: list[str], ports: list[int]) -> Non
 # Partitions
 
 
-(ADVISED_WAIT,) = re.findall(r"REDIS_WAIT, value: (\w+)", text_of("use/spring#log-outs-in-a-network-partition"))
-
-
-@pytest.mark.parametrize(
-    ("wait", "when_cut_off", "afterwards"),
-    [pytest.param("all", "ann", "ann", marks=pytest.mark.release), (ADVISED_WAIT, "status 500", "to /login")],
-    ids=["all", "majority"],
-)
-def test_only_majority_keeps_a_log_out_through_a_partition(
-    pods: list[str], ports: list[int], wait: str, when_cut_off: str, afterwards: str
-) -> None:
+def test_log_out_holds_through_a_partition(pods: list[str], ports: list[int]) -> None:
     cut_off, connected_pod = pods
-    with sidecars(ports, f"--redis-wait={wait}") as (nodes, _, gate):
+    with sidecars(ports) as (nodes, _, gate):
         ann, bob = logged_in(connected_pod, "ann"), logged_in(connected_pod, "bob")
         thief = ann.copy()
         wait_until(lambda: are_in_sync(nodes), what="the sessions in all pods")
         with gate.closed():
             wait_until(lambda: [node.stats()["failingPeers"].count(":") for node in nodes] == [2, 1, 1], 90)
             assert ann.log_out(connected_pod) == "to /login?logout"
-            assert thief.get(f"{cut_off}/account") == when_cut_off
+            assert thief.get(f"{cut_off}/account") == "ann"
             assert bob.get(f"{connected_pod}/account") == "bob"
         wait_until(lambda: are_in_sync(nodes) and bob.accounts(pods) == ["bob", "bob"], 90, "the end of the partition")
-        assert thief.accounts(pods) == [afterwards, afterwards]
+        assert thief.accounts(pods) == ["to /login", "to /login"]
 
 
 # Indexes
