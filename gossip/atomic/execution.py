@@ -6,8 +6,10 @@ from collections.abc import Callable
 class Execution[T]:
     """One call of a command. Calling this object makes that call; any thread may ask for the outcome."""
 
-    def __init__(self, command: Callable[[], T]) -> None:
+    def __init__(self, command: Callable[[], T], is_slow: bool = False) -> None:
         self._command = command
+        self.is_slow = is_slow
+        """Whether the call needs a thread of its own, whatever its group."""
         self.on_done: Callable[[], object] | None = None
         """Is called on the command's thread, after `is_done` is set."""
         self.is_done = False

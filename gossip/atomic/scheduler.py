@@ -40,6 +40,7 @@ from gossip.atomic.group import MAX_SHARED_REFUSALS, Group, View
 from gossip.atomic.job import Job
 from gossip.atomic.job_queue import JobQueue
 from gossip.atomic.late_deletes import MAX_BATCH_KEYS, LateDeletes
+from gossip.atomic.log_sweep import LogSweeper
 from gossip.atomic.participant import Participant
 from gossip.atomic.pings import Pings, only_peer_hangs
 from gossip.atomic.reservations import Reservations
@@ -136,6 +137,7 @@ class Scheduler:
         )
         self.node = node = LocalNode(store, peers, reservations, turns, participant, environment.isolate, now, rng)
         self.folder = Folder(store, peers, self.submit, now, rng)
+        self.log_sweeper = LogSweeper(store, participant.misses_peer, self.submit, rng)
         self._protocol = protocol
         self._renewals = renewals
         self._environment = environment
@@ -317,7 +319,7 @@ class Scheduler:
 
     def _execute(self, running: _Running, execution: Execution[Any], seconds: float) -> None:
         if execution is not running.execution:
-            if running.group.is_slow or running.group.has_script:
+            if execution.is_slow or running.group.is_slow or running.group.has_script:
                 running.execution, execution.on_done = execution, self._environment.wake
                 self._environment.start_thread(execution)
             else:

@@ -19,10 +19,10 @@ class KeyspaceLayer:
     """The executor with the local replica and atomic commands, and the conversion and protection of values."""
 
     def __init__(self, context: Context, store: Store, sync: SyncLayer) -> None:
-        settings, locks = context.settings, KeyLocks(store.read_mutex)
+        settings, locks = context.settings, KeyLocks(store.table.read_mutex)
         self._reads = reads = sync.bootstrap.reads
         self.replica = ReplicaKeyspace(store, reads, locks)
-        self.atomic = AtomicCommands(store, locks, sync, context.metrics, context.rng)
+        self.atomic = AtomicCommands(context, store, locks, sync)
         self.executor = executor = Executor(self.replica, self.atomic, reads, sync.peers, settings.atomic_counters)
         self.new_write_record = partial(
             WriteRecord, store, sync.replicator.replicate, sync.replicator.renewals, sync.peers
@@ -37,3 +37,4 @@ class KeyspaceLayer:
         self.converter.tick()
         if self._reads.is_open:
             self.atomic.folder.tick()
+            self.atomic.scheduler.log_sweeper.tick()

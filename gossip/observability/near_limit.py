@@ -48,6 +48,7 @@ class Limit(Enum):
     FLAGS_BYTES = "the size of all feature flags", "delete unused flags, or read the flags one by one"
     RATE_LIMITS = "unevictable keys, which can block new rate limits", "delete keys, or raise MAX_STORE_BYTES"
     BLIND_DELETES = "deletes of absent keys while a peer fails", "repair the peer, or later deletes may be undone"
+    MEMBER_LOG = "a collection's member log while a peer fails", "repair the peer, or its changes may be lost"
     MESSAGE_BYTES = "the size of a pub/sub message", "send less, or raise MAX_VALUE_BYTES and MAX_STORE_BYTES"
     PUBSUB_BUFFER = "the pub/sub messages per second", "publish less, or raise MAX_STORE_BYTES on all nodes"
     SUBSCRIPTIONS = "the subscriptions of a client", "spread the channels over several clients"

@@ -10,6 +10,8 @@ Invariants:
 - Only blind writes are dropped: a full store drops a write (`Keyspace.overwrite`) only if its command reads no key.
   Any other command may be taking a lock or counting, so it is refused. Like an eviction, the drop follows the
   commands, so its tombstone has a later timestamp.
+- Edits in a fault: if a pod that has not reserved the keys may change them, too, the draft notes which members the
+  commands name, for the collections' member logs (`gossip.store.entries.member_log`).
 - Undo: the changes of the current command can be taken back, without those of the commands before it.
 """
 
@@ -21,11 +23,13 @@ from typing import NamedTuple
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import integer_of
-from gossip.store.entries.attributes import replace_lineage_times, split_attributes
+from gossip.store.entries.attributes import member_log_of, replace_lineage_times, replace_member_log, split_attributes
 from gossip.store.entries.entry import DERIVED_ORIGIN, Condition, Entry, has_value
+from gossip.store.entries.member_log import MemberChanges, logged_bytes
 from gossip.store.entries.tombstone_rules import encode_shadowed_expiry
 from gossip.store.entries.work import Work
 from gossip.store.errors import ConditionFailed, NotAnInteger, OutOfRange, StoreFull
+from gossip.store.member_logs import Edit
 from gossip.store.retention.blind_deletes import Situation
 from gossip.store.retention.kinds import KeptSizes
 from gossip.store.store import Store
@@ -50,6 +54,21 @@ class _Increment(NamedTuple):
     attributes: bytes
 
 
+class _Named(NamedTuple):
+    """The members that a command has named, as a linked list, so that a long transaction copies none."""
+
+    changes: MemberChanges
+    earlier: _Named | None
+
+    def all_changes(self) -> MemberChanges:
+        changes: dict[bytes, bool] = {}
+        named: _Named | None = self
+        while named:
+            changes.update((name, is_set) for name, is_set in named.changes.items() if name not in changes)
+            named = named.earlier
+        return changes
+
+
 class _Key(NamedTuple):
     """The state of one key in a draft."""
 
@@ -67,10 +86,14 @@ class _Key(NamedTuple):
     """Whether `item` is the total of the key's shards."""
     is_dropped: bool = False
     """Whether `item` is the delete that stands for a dropped write."""
+    named: _Named | None = None
+    """The members in which `item` differs from the stored collection; None if `item` replaces the whole value."""
+    drops_log: bool = False
+    """Whether the stored collection loses its member log, and stays the same otherwise."""
 
     @property
     def is_changed(self) -> bool:
-        return self.item is not None or bool(self.replays)
+        return self.item is not None or bool(self.replays) or self.drops_log
 
     @property
     def is_incremented(self) -> bool:
@@ -84,8 +107,12 @@ _ABSENT, _DELETED = _Key(None, False, 0), _Key(None, False, 0, (None, b""))
 class Draft:
     """The keys of atomic commands. Its methods behave like those of `Store`, but change nothing until `apply`."""
 
-    def __init__(self, store: Store, keys: Iterable[bytes], stamp: UnixMicros) -> None:
+    def __init__(self, store: Store, keys: Iterable[bytes], stamp: UnixMicros, misses_peer: bool = False) -> None:
         """Takes a snapshot of the keys. `stamp` is the timestamp for the commands' writes."""
+        self.misses_peer = misses_peer
+        """Whether a pod that has not reserved the keys may change them, too."""
+        self._bases: dict[bytes, Entry | None] = {}
+        """The stored entries of the snapshot, if the draft `misses_peer`."""
         self._store = store
         self.stamp = stamp
         self._now = store.clock.wall()
@@ -126,6 +153,8 @@ class Draft:
         # With the timestamp of a later write, an increment of the old value would also be added to that write's value.
         with self._store.lock:
             entry = self._store.get(key)
+            if self.misses_peer:
+                self._bases[key] = self._store.get_stored(key)
             return _Key(entry, entry is not None, self._store.counters.written_at(key))
 
     def _use(self, key: bytes, condition: Condition | None = None) -> _Key:
@@ -199,6 +228,24 @@ class Draft:
         entry = Entry(self.stamp, self._store.node_id, value, attributes)
         self._overwrite(key, state, entry)
         return entry, state.entry is None
+
+    def edit(self, key: bytes, value: bytes | None, attributes: bytes, changes: MemberChanges) -> None:
+        """Writes a collection in which only these members have changed; None if it is empty. Raises StoreFull."""
+        before = self._use(key)
+        if value is not None:
+            self.write(key, value, attributes, condition=None)
+        elif before.entry or self._store.blind_deletes.admit_removal(key, logged_bytes(changes), self._situation):
+            self._overwrite(key, before, None)
+        else:
+            return
+        if before.named or not before.item:
+            self._set(key, self._keys[key]._replace(named=_Named(changes, before.named)))
+
+    def drop_member_log(self, key: bytes) -> None:
+        """Drops the key's member log, if it has one. Call this only for unchanged keys, and unless `misses_peer`."""
+        state = self._use(key)
+        if state.entry and member_log_of(state.entry.attributes):
+            self._set(key, state._replace(drops_log=True))
 
     def write_droppable(self, key: bytes, value: bytes, attributes: bytes) -> None:
         """Writes a value that `fit_into_store` may drop."""
@@ -281,6 +328,8 @@ class Draft:
         changed = state.entry._replace(attributes=change(state.entry._replace(attributes=current)) + history)
         if (state.item and not state.replays) or not has_value(changed, self._now):
             self._overwrite(key, state, changed)
+            if state.named and self._keys[key].entry:
+                self._set(key, self._keys[key]._replace(named=state.named))
         else:
             self._set(key, state._replace(entry=changed, replays=(*state.replays, change)))
         return changed
@@ -432,7 +481,7 @@ class Draft:
                 (folds if state.is_fold else dropped if state.is_dropped else items)[key] = state.item
         replayed = {key: state for key, state in self._keys.items() if state.replays}
         with self._store.capacity.checked_once(self._sizes(), items):
-            self._store.write_at(self.stamp, self._store.node_id, items)
+            self._store.write_at(self.stamp, self._store.node_id, items, self._edits(items))
             if folds:
                 self._store.write_at(self.stamp, DERIVED_ORIGIN, folds)
             if dropped:
@@ -443,7 +492,14 @@ class Draft:
                 entry_keys = [self._store.counters.own_shard_key(key), *self._store.counters.entry_keys(key)]
                 with self._store.outbox.withholding(entry_keys):
                     self._replay(key, state)
-        return [*(items | folds | dropped | blind | replayed)]
+        revised = {key: state.entry for key, state in self._keys.items() if state.drops_log and state.entry}
+        for key, entry in revised.items():
+            self._store.drop_member_log(key, entry)
+        return [*(items | folds | dropped | blind | replayed | revised)]
+
+    def _edits(self, items: Collection[bytes]) -> dict[bytes, Edit]:
+        named = ((key, base, self._keys[key].named) for key, base in self._bases.items() if key in items)
+        return {key: Edit(base, members.all_changes() if members else {}) for key, base, members in named}
 
     def _delete_blindly(self) -> list[bytes]:
         """Deletes the keys that had no value, unless they were written since. Returns those that got a tombstone."""
@@ -460,7 +516,9 @@ class Draft:
             if state.item and not state.is_fold:
                 value, attributes = state.item
                 if value is not None or self._has_stored_value(key):
-                    attributes = store.inherit(key, store.get_stored(key), attributes)
+                    attributes = store.inherit(key, stored := store.get_stored(key), attributes)
+                    if state.named and stored:  # the log's growth is free, but the value can't take the log's room
+                        attributes = replace_member_log(attributes, member_log_of(stored.attributes))
                     sizes[key] = store.capacity.size_of(key, value, attributes)
             if state.replays and state.is_incremented:
                 shard_key = store.counters.own_shard_key(key)

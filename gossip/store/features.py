@@ -19,7 +19,7 @@ from gossip.observability.metrics import ReplicationLag
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
-from gossip.store.entries.attributes import has_revision, inherits_nothing, revision_of
+from gossip.store.entries.attributes import has_revision, inherits_nothing, member_log_of, revision_of
 from gossip.store.entries.entry import (
     INTERNAL,
     MAX_TYPE_BYTES,
@@ -27,6 +27,7 @@ from gossip.store.entries.entry import (
     UNDATED_ORIGINS,
     Entry,
     apply_expiry,
+    entry_size,
     expiry_and_last_use,
     last_use,
 )
@@ -40,6 +41,7 @@ from gossip.store.lifts import Lifts
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.maintenance.gc_freeze import GcFreezer
 from gossip.store.maintenance.passes import Maintenance
+from gossip.store.member_logs import MemberLogs
 from gossip.store.merkle import ROOT
 from gossip.store.retention.blind_deletes import BlindDeletes
 from gossip.store.retention.capacity import grows_only_by_escapes
@@ -54,9 +56,9 @@ from gossip.store.table import LOCK_BATCH_SIZE, Table
 type ChangeListener = Callable[[bytes, Entry | None, Entry | None], None]
 """A callback that gets a key, its old entry and its new entry. None means that the key had or has no entry."""
 
-_MAX_FREEING_ATTRIBUTES_BYTES = MAX_TYPE_BYTES + 100
+_MAX_FREEING_ATTRIBUTES_BYTES = MAX_TYPE_BYTES + 130
 """The most bytes of attributes with which an entry gets past a full store: the longest content type, and all other
-attributes that nodes write. Larger ones come only from a faulty peer."""
+attributes that nodes write, apart from a member log. Larger ones come only from a faulty peer."""
 
 
 class FeatureHooks(Hooks):
@@ -80,6 +82,7 @@ class FeatureHooks(Hooks):
         clock_repair: ClockRepair,
         blind_deletes: BlindDeletes,
         lifts: Lifts,
+        member_logs: MemberLogs,
     ) -> None:
         """`census` is None if the store has no cache prefixes, and `kinds` if its settings ignore kinds."""
         self._table = table
@@ -98,7 +101,8 @@ class FeatureHooks(Hooks):
         self._maintenance = maintenance
         self._clock_repair = clock_repair
         self._blind_deletes = blind_deletes
-        self._lifts = lifts
+        self.lifts = lifts
+        self._member_logs = member_logs
         self._restart_guard = RestartGuard(table, counters.shards, expiry, evictor)
         self._gc_freezer = GcFreezer(table)
         self._listeners: list[ChangeListener] = []
@@ -151,6 +155,7 @@ class FeatureHooks(Hooks):
             self._counters.on_internal_change(key, old, new)
         elif key.startswith(FLAG_PREFIX):
             self._flags.on_change(key, old, new)
+        self._member_logs.on_change(key, new)
         self._listing.on_change(key, old, new)
         if self._changes.recording and self._concerns_watchers(key, old, new):
             self._changes.on_change(key, old, new)
@@ -245,7 +250,7 @@ class FeatureHooks(Hooks):
 
     @override
     def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
-        return self._lifts.combine(key, winner, loser, now)
+        return self.lifts.combine(key, winner, loser, now)
 
     @override
     def on_loss(self, key: bytes, entry: Entry, old: Entry, changed: list[bytes]) -> None:
@@ -280,11 +285,13 @@ class FeatureHooks(Hooks):
     def is_accepted_when_full(self, key: bytes, entry: Entry) -> bool:
         # A TTL change, a delete, a shorter value, and a counter's anchor or fold free room or let it be freed, although
         # their attributes may take more bytes.
-        if len(entry.attributes) > _MAX_FREEING_ATTRIBUTES_BYTES:
-            return False
-        old = self._table.find(key)
-        if old and old.value is not None and len(entry.value or b"") <= len(old.value):
+        old, log = self._table.find(key), member_log_of(entry.attributes)
+        if log and self._member_logs.has_room_for_merge(key, entry):
             return True
+        if len(entry.attributes) - len(log) > _MAX_FREEING_ATTRIBUTES_BYTES:
+            return False
+        if old and old.value is not None and len(entry.value or b"") <= len(old.value):
+            return not log or entry_size(key, entry) <= entry_size(key, old)
         if grows_only_by_escapes(self._table, key, entry.value, entry.attributes):
             return True
         is_tombstone_or_integer = entry.value is None or integer_of(entry.value) is not None

@@ -1,16 +1,19 @@
-"""The exceptions to "the last write wins": where that order would undo a log-out, a node lifts the right result.
+"""The exceptions to "the last write wins": where that order would undo a log-out or lose a member, a node lifts the
+right result.
 
-`gossip.store.entries.lineage` has the rule, and `gossip.store.entries.revisions` says what a lift is.
+In `gossip.store.entries`, `lineage.py` and `member_log.py` have the two rules, and `revisions.py` says what a lift is.
 """
 
 from collections import Counter
 from collections.abc import Collection, Set
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entries.attributes import blind_mark_of, lineage_times_of
+from gossip.store.entries.attributes import MAX_ATTRIBUTES_BYTES, blind_mark_of, lineage_times_of
 from gossip.store.entries.entry import Entry, write_of
 from gossip.store.entries.lineage import join_lineages, lineage_of, may_be_session
+from gossip.store.entries.member_log import lift_members, may_have_later_members
 from gossip.store.entries.revisions import may_be_anchor
+from gossip.store.member_logs import MemberLogs
 from gossip.store.table import Table
 
 RACE_MICROS = MICROS
@@ -21,13 +24,14 @@ later. Otherwise, a write right after a delete that has waited for no acks would
 class Lifts:
     """Combines two entries of a key. Methods need the store's lock held, unless they say otherwise."""
 
-    def __init__(self, table: Table, counter_keys: Collection[bytes]) -> None:
+    def __init__(self, table: Table, counter_keys: Collection[bytes], member_logs: MemberLogs) -> None:
         self._table = table
+        self._member_logs = member_logs
         self._counter_keys = counter_keys
         self._silent: Set[int | None] = frozenset()
         self._lately_silent: Set[int | None] = frozenset()
         """The IDs of the peers that were silent at one of the last two ticks."""
-        self.counts = Counter(session=0)
+        self.counts = Counter(session=0, collection=0)
         """Number of entries that this node has lifted, by rule."""
 
     def tick(self, silent_node_ids: Set[int | None]) -> None:
@@ -36,25 +40,24 @@ class Lifts:
 
     def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
         """Does what `Hooks.combine` says."""
-        if not self._needs_lineages(key, winner, loser):
+        result = join_lineages(winner, loser) if _is_session(key, winner, loser) else winner
+        is_lifted = result.origin != winner.origin
+        joins_members = not is_lifted and may_have_later_members(result, loser, now)
+        if (result is winner and not joins_members) or self._must_stay(key, winner):
             return winner
-        joined = join_lineages(winner, loser)
-        if joined.write_id == winner.write_id:
-            return joined
-        if self._is_race(winner, loser, now):
+        if is_lifted and self._is_race(winner, loser, now):
             return winner
-        self.counts["session"] += 1
-        return joined
+        if joins_members and (joined := self._member_logs.join(key, winner, loser)):
+            result = lift_members(result, loser, joined)
+        if len(result.attributes) > MAX_ATTRIBUTES_BYTES:  # only a faulty peer's attributes are so long
+            return winner
+        if result.origin != winner.origin:
+            self.counts["session" if is_lifted else "collection"] += 1
+        return result
 
-    def _needs_lineages(self, key: bytes, winner: Entry, loser: Entry) -> bool:
-        if not lineage_times_of(winner.attributes):
-            # Such a winner can only learn of a cut, which it needs if a third pod still has the old session.
-            may_know_cut = loser.value is None or lineage_times_of(loser.attributes)
-            if not (may_know_cut and winner.value is not None and may_be_session(key, winner.attributes)):
-                return False
+    def _must_stay(self, key: bytes, winner: Entry) -> bool:
         # Shards name their base by its position, and the store refuses an entry from the future.
-        is_counter = key in self._counter_keys or may_be_anchor(winner)
-        return not is_counter and winner.stamp <= self._table.max_time
+        return key in self._counter_keys or may_be_anchor(winner) or winner.stamp > self._table.max_time
 
     def _is_race(self, change: Entry, delete: Entry, now: UnixMicros) -> bool:
         """Returns whether a void `change` has only missed the push of a delete, among healthy pods."""
@@ -63,3 +66,12 @@ class Lifts:
             return False
         is_repeated_delete = birth < (blind_mark_of(delete.attributes) or 0)
         return not is_repeated_delete and self._lately_silent.isdisjoint(write_of(each)[1] for each in (change, delete))
+
+
+def _is_session(key: bytes, winner: Entry, loser: Entry) -> bool:
+    """Returns whether `join_lineages` applies to a key's two entries."""
+    if lineage_times_of(winner.attributes):
+        return True
+    # Another winner can only learn of a cut, which it needs if a third pod still has the old session.
+    may_know_cut = loser.value is None or lineage_times_of(loser.attributes) is not None
+    return may_know_cut and winner.value is not None and may_be_session(key, winner.attributes)

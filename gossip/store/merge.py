@@ -14,7 +14,7 @@ Invariants:
 """
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from gossip.clock import MICROS, UnixMicros
@@ -89,9 +89,9 @@ class Merger:
     def __init__(self, table: Table) -> None:
         self._table = table
 
-    def merge(self, items: Iterable[tuple[bytes, Entry]]) -> MergeResult:
+    def merge(self, items: Items) -> MergeResult:
         """Merges (key, entry) pairs of other nodes, and returns the outcome. Takes the lock itself, in batches."""
-        table, result, items = self._table, MergeResult(), list(items)
+        table, result = self._table, MergeResult()
         if len(items) == 1:  # most pushes; they need no order and no batches
             with table.lock:
                 self._merge_batch(items, result)

@@ -15,7 +15,9 @@ from collections.abc import Mapping
 
 from gossip.clock import UnixMicros
 from gossip.store.counters.pn_counter import client_key
+from gossip.store.entries.attributes import member_log_of
 from gossip.store.entries.entry import UNDATED_ORIGINS, Entry, apply_expiry, write_of
+from gossip.store.entries.member_log import MemberLog
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.hooks import Items
 from gossip.store.store import Store
@@ -78,6 +80,16 @@ class Doubt:
             if is_too_late and mine and mine.write_id < theirs.write_id and self.covers(key, mine):
                 deleted.append((key, mine))
         self.remove(deleted)
+
+    def remove_replaced(self, entries: Items) -> None:
+        """Removes the doubted collections that a current peer has begun anew, so that a merge revives no member."""
+        replaced = []
+        for key, theirs in entries:
+            mine = self._store.get_stored(key) if member_log_of(theirs.attributes) else None
+            is_replaced = mine and MemberLog.of(theirs).absent_at < mine.stamp < theirs.stamp
+            if mine and is_replaced and not member_log_of(mine.attributes) and self.covers(key, mine):
+                replaced.append((key, mine))
+        self.remove(replaced)
 
     def end(self) -> None:
         """Ends the removals, also those of a concurrent sync, which could remove the seeds that the node adds next."""

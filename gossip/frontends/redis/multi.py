@@ -39,6 +39,7 @@ from gossip.frontends.redis.series import QueuedCommand, with_excerpts
 from gossip.frontends.redis.session import Session
 from gossip.frontends.redis.transaction import Plan, Transaction
 from gossip.frontends.redis.watch import WatchedKeys
+from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.effect import READ, Traits
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
@@ -202,7 +203,9 @@ class TransactionRunner:
         """Runs a transaction on a draft or on the local replica. Returns the step that makes the reply of EXEC."""
         if watched.have_changed(keyspace):
             return lambda: NULL_ARRAY
-        if keyspace.is_draft:
+        if isinstance(keyspace, DraftKeyspace):
+            if watched.versions:
+                keyspace.keep_hashes_whole()
             return partial(self._finish, transaction, [*self._run_on_draft(transaction, keyspace)])
         with keyspace.transaction(None if plan.uses_all_keys else plan.keys, plan.sizes, plan.is_slow):
             steps = (partial(self._runner.call, command, args) for command, args in transaction.commands)

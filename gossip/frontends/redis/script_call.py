@@ -86,6 +86,7 @@ class ScriptCall:
         self._runner = runner
         assert isinstance(database.keyspace, DraftKeyspace)
         self._draft = database.keyspace
+        self._draft.keep_hashes_whole()
         self._database = database
         self._budget = budget
         self._unpaid_bytes = 0

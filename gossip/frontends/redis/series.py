@@ -73,7 +73,9 @@ class _Series:
             return
         self._excerpt = None
         if entry and excerpt.is_changed:  # EXPIRE may have deleted the key
-            store(self._database, self._name, excerpt.value_type, excerpt.whole(), stored_expiry(entry))
+            store(
+                self._database, self._name, excerpt.value_type, excerpt.whole(), stored_expiry(entry), excerpt.changes
+            )
 
 
 def with_excerpts(calls: Iterable[QueuedCommand]) -> Iterator[QueuedCommand]:

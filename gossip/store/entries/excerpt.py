@@ -28,6 +28,8 @@ class Excerpt:
         self._removed: set[bytes] = set()
         """The fields that have lost their position, even if they were added again."""
         self._selected: dict[bytes, bytes] = {}
+        self.changes: dict[bytes, bool] = {}
+        """The commands' `MemberChanges`, if their keyspace logs members."""
         self.selection = Fields()
         """The collection of the current command's fields."""
         self.count = len(original)
@@ -37,8 +39,8 @@ class Excerpt:
 
     @property
     def is_changed(self) -> bool:
-        """Whether any command has changed a field."""
-        return bool(self._written or self._removed)
+        """Whether any command has changed a field, or has named one for the member log."""
+        return bool(self._written or self._removed or self.changes)
 
     def select(self, names: Iterable[bytes]) -> None:
         """Sets `selection` for the next command, which uses these fields. Raises DamagedCollection."""

@@ -28,6 +28,7 @@ from gossip.store.entries.attributes import (
     content_type_of,
     expiry_of,
     lineage_times_of,
+    member_log_of,
     replace_lineage_times,
 )
 from gossip.store.entries.entry import Entry, has_value
@@ -51,13 +52,19 @@ class Lineage(NamedTuple):
 
 
 def lineage_of(entry: Entry) -> Lineage:
-    """Returns the lineage of an entry under a session key. A delete is born just before its own cut, and so is void."""
+    """Returns an entry's lineage. A delete is born just before its own cut, and so is void."""
     stamp = entry.stamp
     if times := lineage_times_of(entry.attributes):
         birth, cut, written_at = times
         return Lineage(min(birth or stamp, stamp), min(cut, stamp), min(written_at or stamp, stamp))
-    is_delete = entry.value is None and not is_from_expiry(entry)
+    # A tombstone with a member log has only lost some members.
+    is_delete = entry.value is None and not (is_from_expiry(entry) or member_log_of(entry.attributes))
     return Lineage(stamp - 1, stamp, stamp) if is_delete else Lineage(stamp, 0, stamp)
+
+
+def is_void(entry: Entry, other: Entry) -> bool:
+    """Returns whether an entry was born before a delete that the key's `other` entry knows of."""
+    return lineage_of(entry).birth < lineage_of(other).cut
 
 
 def may_be_session(key: bytes, attributes: bytes) -> bool:
@@ -94,10 +101,10 @@ def join_lineages(winner: Entry, loser: Entry) -> Entry:
     """
     own, other = lineage_of(winner), lineage_of(loser)
     cut = max(own.cut, other.cut)
-    is_void = own.birth < cut
-    if loser.value is not None and other.birth >= cut and (is_void or other.written_at > own.written_at):
+    is_winner_void = own.birth < cut
+    if loser.value is not None and other.birth >= cut and (is_winner_void or other.written_at > own.written_at):
         return _lift(winner, loser.value, loser.attributes, other._replace(cut=cut))
-    if is_void and winner.value is not None:
+    if is_winner_void and winner.value is not None:
         return _lift(winner, None, encode_deleted(winner, last_expiry(loser)), Lineage(cut - 1, cut, cut))
     if cut == own.cut:
         return winner

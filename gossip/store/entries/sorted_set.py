@@ -154,6 +154,11 @@ class Range:
             strings[::2], strings[1::2] = strings[-2::-2], strings[::-2]
         return strings
 
+    def names(self) -> Iterator[bytes]:
+        """Yields the members. Raises DamagedCollection."""
+        for span in self.spans():
+            yield from self.strings(span)[::2]
+
     def long_strings(self, span: Span) -> list[LongString]:
         """Returns the member and the score of a span that is longer than `SPAN_BYTES`, without copying them."""
         return self.fields.long_strings(span)

@@ -21,6 +21,7 @@ from gossip.store.counters.pn_counter import decode_shard, encode_shard
 from gossip.store.entries.attributes import expiry_of, replace_expiry, replace_last_use, revision_of
 from gossip.store.entries.entry import INTERNAL, NEVER, Entry, last_use, latest_time
 from gossip.store.entries.lineage import move_lineage
+from gossip.store.entries.member_log import move_log
 from gossip.store.maintenance.passes import Maintenance
 from gossip.store.retention.eviction import LruEvictor
 from gossip.store.table import LOCK_BATCH_SIZE, Table
@@ -108,8 +109,8 @@ class ClockRepair:
 def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> Entry:
     """Returns an entry written while the clock was `micros` ahead, with its times moved back that much.
 
-    These are its timestamp, last use, expiry and lineage. A time up to `latest_known`, other than the expiry, stays,
-    because peers may have accepted it.
+    These are its timestamp, last use, expiry, lineage and member log. A time up to `latest_known`, other than the
+    expiry, stays, because peers may have accepted it.
     """
     stamp, value, attributes = entry.stamp, entry.value, entry.attributes
     used = last_use(entry)
@@ -122,7 +123,11 @@ def restamp(key: bytes, entry: Entry, micros: int, latest_known: UnixMicros) -> 
     if stamp <= latest_known:
         return entry._replace(attributes=attributes)
     stamp -= micros
-    attributes = move_lineage(attributes, lambda time: time - micros if time > latest_known else time)
+
+    def move(time: UnixMicros) -> UnixMicros:
+        return time - micros if time > latest_known else time
+
+    attributes = move_lineage(move_log(entry._replace(attributes=attributes), move), move)
     shard = decode_shard(key, entry) if key[0] == INTERNAL else None
     if shard:
         base = shard.base

@@ -151,6 +151,17 @@ class BlindDeletes:
                 written.append(key)
         return written
 
+    def admit_removal(self, key: bytes, size: int, situation: Situation) -> bool:
+        """Returns whether the removal of members from a key without a value may leave a tombstone, and counts that.
+
+        The tombstone's member log grows by `size` bytes. Takes the lock itself.
+        """
+        with self._table.lock:
+            share = self._others
+            is_admitted = self._used(share, situation.nodes) < 1 and self._charge(key, share, situation.nodes)
+            share.size += size if is_admitted else 0
+            return is_admitted
+
     def _add(self, key: bytes, stamp: UnixMicros, situation: Situation) -> bool:
         """Writes the delete's tombstone, or remembers the delete. Returns whether it wrote the tombstone."""
         share = self._sessions if is_session_key(key) else self._others

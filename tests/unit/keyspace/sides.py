@@ -46,12 +46,19 @@ class Sides(ExitStack):
         self._sides = sides
         for one, other in permutations(NAMES, 2):
             peers, node_id = self.nodes[one].sync.peers, NAMES.index(other) + 1
-            address = Address(f"10.0.0.{node_id}", 46747)
+            address = self._address(other)
             if any(one in side and other in side for side in sides):
                 peers.succeeded(address, node_id)
             elif is_noticed:
                 for _ in range(2):
                     peers.failed(address, State.UNREACHABLE, fault="peer not reachable")
+
+    def forget(self, name, other):
+        """Makes a pod count on `other` no more, as if it had started after DNS dropped that pod."""
+        self.nodes[name].sync.peers.leaving(self._address(other), NAMES.index(other) + 1)
+
+    def _address(self, name):
+        return Address(f"10.0.0.{NAMES.index(name) + 1}", 46747)
 
     def sync(self, *pairs):
         """Syncs pairs of pods, such as `ac`, whatever their sides."""

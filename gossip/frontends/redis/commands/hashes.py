@@ -101,19 +101,19 @@ def hmset(database: Database, name: bytes, *pairs: bytes) -> Reply:
 
 def _update(database: Database, name: bytes, fields: Mapping[bytes, bytes]) -> int:
     edit = Edit(database, name, HASH)
-    return edit.save(edit.old.updated(fields))
+    return edit.save(edit.old.updated(fields), written=fields)
 
 
 def hsetnx(database: Database, name: bytes, field: bytes, value: bytes) -> int:
     """HSETNX: stores a field unless the hash has it. Returns 1 if the field was stored, or else 0."""
     edit = Edit(database, name, HASH)
-    return edit.save(edit.old.updated({field: value})) if edit.old.get(field) is None else 0
+    return edit.save(edit.old.updated({field: value}), written=[field]) if edit.old.get(field) is None else 0
 
 
 def hdel(database: Database, name: bytes, *fields: bytes) -> int:
     """HDEL: deletes the fields, and returns how many existed."""
     edit = Edit(database, name, HASH)
-    return edit.save(edit.old.without(fields))
+    return edit.save(edit.old.without(fields), removed=fields)
 
 
 def hincrby(database: Database, name: bytes, field: bytes, amount: bytes) -> int:
@@ -124,7 +124,7 @@ def hincrby(database: Database, name: bytes, field: bytes, amount: bytes) -> int
     total = added + (0 if value is None else parse_integer(value, "ERR hash value is not an integer"))
     if not is_int64(total):
         raise CommandError(OVERFLOW)
-    edit.save(edit.old.updated({field: b"%d" % total}))
+    edit.save(edit.old.updated({field: b"%d" % total}), written=[field])
     return total
 
 
@@ -138,5 +138,5 @@ def hincrbyfloat(database: Database, name: bytes, field: bytes, amount: bytes) -
     edit = Edit(database, name, HASH)
     value = edit.old.get(field)
     total = add_floats(parse_float(b"0" if value is None else value, "ERR hash value is not a float"), added)
-    edit.save(edit.old.updated({field: total}))
+    edit.save(edit.old.updated({field: total}), written=[field])
     return total

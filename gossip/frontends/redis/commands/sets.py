@@ -65,13 +65,13 @@ def srandmember(database: Database, name: bytes, *count: bytes) -> Reply:
 def sadd(database: Database, name: bytes, *members: bytes) -> int:
     """SADD: adds the members, and returns how many are new."""
     edit = Edit(database, name, SET)
-    return edit.save(edit.old.updated(_as_fields(members)))
+    return edit.save(edit.old.updated(_as_fields(members)), written=members)
 
 
 def srem(database: Database, name: bytes, *members: bytes) -> int:
     """SREM: removes the members, and returns how many existed."""
     edit = Edit(database, name, SET)
-    return edit.save(edit.old.without(members))
+    return edit.save(edit.old.without(members), removed=members)
 
 
 def spop(database: Database, name: bytes, *count: bytes) -> Reply:
@@ -81,7 +81,7 @@ def spop(database: Database, name: bytes, *count: bytes) -> Reply:
     wanted = parse_integer(count[0], "ERR value is out of range, must be positive", minimum=0) if count else 1
     edit = Edit(database, name, SET)
     chosen = edit.old.sample(wanted, database.keyspace.rng)
-    edit.save(edit.old.difference(chosen))
+    edit.save(edit.old.difference(chosen), removed=chosen.names())
     return SetReply(chosen) if count else next(chosen.names(), None)
 
 
@@ -94,8 +94,9 @@ def smove(database: Database, source: bytes, destination: bytes, member: bytes) 
     if removal.old.get(member) is None:
         return 0
     if source != destination:
-        addition.save(addition.old.updated(_as_fields([member])))  # first, because only growth can be refused
-        removal.save(removal.old.without([member]))
+        # The addition comes first, because only growth can be refused.
+        addition.save(addition.old.updated(_as_fields([member])), written=[member])
+        removal.save(removal.old.without([member]), removed=[member])
     return 1
 
 
@@ -166,8 +167,9 @@ def combine_and_store(database: Database, destination: bytes, *names: bytes, ope
     """
     result = _combined(database, names, operation)
     old = database.peek(destination)
-    if not (old and old.value_type is SET and old.value == result.encoded and not stored_expiry(old)):
-        store(database, destination, SET, result, expires_at=0)
+    is_same = old and old.value_type is SET and old.value == result.encoded and not stored_expiry(old)
+    if not is_same or database.keyspace.logs_members(SET):
+        store(database, destination, SET, result, expires_at=0, changes={})
     return len(result)
 
 

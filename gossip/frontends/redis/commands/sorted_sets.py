@@ -106,13 +106,14 @@ def zadd(database: Database, name: bytes, *args: bytes) -> Reply:
     edit = _edit(database, name)
     scores = {member: score for member, score in SortedSet(edit.old).scores(members).items() if score is not None}
     existing = [*scores]
-    changes, score = 0, None
+    changes, score, written = 0, None, []
     for given, member in zip(given_scores, members, strict=True):
         score = _next_score(scores.get(member), given, options)
-        if score is not None and score != scores.get(member):
+        if score is not None:
+            changes += score != scores.get(member)
             scores[member] = score
-            changes += 1
-    added = edit.save(SortedSet(edit.old).updated(scores, existing)) if changes else 0
+            written.append(member)
+    added = edit.save(SortedSet(edit.old).updated(scores, existing) if changes else edit.old, written=written)
     if b"INCR" in options:
         return score
     return changes if b"CH" in options else added
@@ -138,7 +139,7 @@ def zincrby(database: Database, name: bytes, amount: bytes, member: bytes) -> Re
 def zrem(database: Database, name: bytes, *members: bytes) -> int:
     """ZREM: removes the members, and returns how many existed."""
     edit = _edit(database, name)
-    return edit.save(edit.old.without(members))
+    return edit.save(edit.old.without(members), removed=members)
 
 
 def zremrangebyscore(database: Database, name: bytes, low: bytes, high: bytes) -> int:
@@ -153,4 +154,5 @@ def zremrangebyrank(database: Database, name: bytes, first: bytes, last: bytes) 
 
 def _remove(database: Database, name: bytes, query: Query) -> int:
     edit = _edit(database, name)
-    return edit.save(query.find(SortedSet(edit.old)).remainder())
+    found = query.find(SortedSet(edit.old))
+    return edit.save(found.remainder(), removed=found.names())
