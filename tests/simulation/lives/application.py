@@ -6,7 +6,8 @@
 - A `setting` is overwritten.
 
 Users *roam*: they go to any pod, and don't know which keys it has, or whether it is ready. They also overwrite and
-delete sessions, delete settings, and go on renewing the session that was deleted last. They renew at the Redis port.
+delete sessions, delete settings, and go on renewing and changing the session that was deleted last, at the pods that
+still have it. They renew at the Redis port.
 
 A *crowd* has more sessions than the quotas of a small map, for tombstones and for renewals.
 """
@@ -29,6 +30,8 @@ STEP_SECONDS = 3
 YEAR_SECONDS = 365 * 86400
 MAX_TOKENS = 200
 """Each delete that is undone leaves a token for good, and those would fill a small map."""
+RACE_SECONDS = 1
+"""Guarantees: a write may win over the delete of its session if it follows within this time."""
 SAME_INSTANT_SECONDS = 0.001
 """Of two writes at the same instant, either may win. No user gets from one pod to another so fast."""
 
@@ -49,7 +52,7 @@ class Application:
         self._sets_ttl_later = rng.random() < 0.3
         self._numbers = count(1)
         self._sessions, self._tokens, self._stolen = [], [], []
-        self._written_at = self._overwritten_at = 0
+        self._written_at = self._overwritten_at = self._logged_out_at = 0
 
     def run(self, sidecar):
         while not sidecar.pod.is_ready:
@@ -86,6 +89,12 @@ class Application:
         for key in keys:
             self._survival.renew(sidecar, key, partial(_renew_at_redis_port, sidecar, key, ttl))
 
+    def change_stolen_session(self, sidecar, ttl):
+        """A request with the old cookie changes the session that was deleted last, if its pod still has it."""
+        (key,) = self._stolen
+        if sidecar.store.get(key) and sidecar.timeline.age > self._logged_out_at + RACE_SECONDS:
+            sidecar.store.write(key, self._rng.randbytes(40), encode_attributes(_expiry(sidecar, ttl)))
+
     def _overwrite_settings(self, sidecar):
         while not sidecar.pod.is_terminating:
             key, now = b"setting-%d" % self._rng.randrange(3), sidecar.timeline.age
@@ -105,6 +114,8 @@ class Application:
             return  # a renewal would wait, and fail
         self._sessions = [key for key in self._sessions if self._survival.is_live(key)]
         self.renew(sidecar, self._sessions[:RENEWED_SESSIONS] + self._stolen, self._session_seconds)
+        if self._stolen and self._rng.random() < 0.5:
+            self.change_stolen_session(sidecar, self._session_seconds)
         if len(self._sessions) < 2 * RENEWED_SESSIONS:
             self._log_in(sidecar)
         elif self._rng.random() < 0.05:
@@ -141,7 +152,7 @@ class Application:
         if key.startswith(b"token"):
             self._checks.on_delete(sidecar, key)
         elif key.startswith(b"session"):
-            self._stolen = [key]
+            self._stolen, self._logged_out_at = [key], sidecar.timeline.age
         self._survival.forget(key)
         run = sidecar.node.keyspace.executor.run
         self._deletes.delete(sidecar, key, partial(run, lambda keyspace: keyspace.delete([key]), [key], DELETE))

@@ -4,7 +4,7 @@ These checks follow the keys that are written once (`application.py`). An applic
 writes keys that nobody deletes. A pod *has* that map if it holds them all. Times are `Timeline.age`, unless they say
 otherwise.
 
-`life.py` has the fifth check, that of recovery, and `survival.py` and `deletes.py` the clients' own.
+`life.py` has the fifth check, that of recovery, and `survival.py`, `deletes.py` and `members.py` the clients' own.
 """
 
 import math
@@ -150,11 +150,12 @@ class Checks:
         """Returns the numbers of the maps that a sidecar has."""
         return {number for number, keys in enumerate(self.maps, 1) if keys <= self.values_of(sidecar)}
 
-    def _heard_by(self, sidecar):
+    def heard_by(self, sidecar):
+        """Returns for each sidecar up to when this one has certainly got its writes."""
         return self._truths[sidecar].copy.heard | {sidecar: self._timeline.age}
 
     def may_have_heard(self, sidecar):
-        return _latest(self._heard_by(sidecar), self._truths[sidecar].copy.may_have_heard)
+        return _latest(self.heard_by(sidecar), self._truths[sidecar].copy.may_have_heard)
 
     # Events
 
@@ -188,7 +189,7 @@ class Checks:
         if sender in self._truths and receiver in self._truths:
             self._requests.append((self._timeline.age, sender, receiver))
             one, other = self._truths[sender], self._truths[receiver]
-            one.answers[receiver] = self._heard_by(receiver)
+            one.answers[receiver] = self.heard_by(receiver)
             one.has_matched_opening = one.opening_fingerprint == receiver.store.maintenance.unswept_fingerprint()
             if sender is not receiver and self._is_before_own_map(sender) and self._is_before_own_map(receiver):
                 self._backdatings.append((self._timeline.age, sender))
@@ -267,13 +268,13 @@ class Checks:
     def _on_copied(self, copy, peer):
         source = self._truths[peer]
         if source.is_ready or source.copy.heard:
-            copy.sources[peer] = self._heard_by(peer)
+            copy.sources[peer] = self.heard_by(peer)
         if not source.is_ready:
             copy.sources = source.copy.sources | copy.sources
 
     def _on_sync(self, initiator, responder, result):
         one, other = self._truths[initiator], self._truths[responder]
-        heard = _latest(self._heard_by(initiator), one.answers[responder])
+        heard = _latest(self.heard_by(initiator), one.answers[responder])
         one.answered_at[responder.pod.host] = responder
         if result.is_finished:
             answered = {sidecar: min(until, initiator.peer_answered) for sidecar, until in heard.items()}
@@ -383,7 +384,7 @@ class Checks:
         if key in self._passed_among_stale:
             return Excuse.RETURN_AMONG_STALE_PODS
         for present, away in (sidecar, sidecar.peer), (sidecar.peer, sidecar):
-            here, there = self.may_have_heard(present), self._heard_by(away)
+            here, there = self.may_have_heard(present), self.heard_by(away)
             if any(there.get(pod, -1) < at <= here.get(pod, -1) for at, pod in self._backdatings):
                 return Excuse.CLOCK_BEFORE_START_OF_MAP  # to the pod that was away, the map looks like another
 

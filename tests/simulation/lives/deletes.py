@@ -54,7 +54,7 @@ class Deletes:
         delete = self._deletes[key] = _Delete(self._timeline.age, sidecar.settings.cluster_name)
         if not (sidecar.store.get(key) or self._knows_of_fault(sidecar)):
             delete.unaware_pod = sidecar, self._timeline.now
-            if any(other.store.get(key) and _are_strangers(sidecar, other) for other in self._sidecars):
+            if any(other.store.get(key) and are_strangers(sidecar, other) for other in self._sidecars):
                 delete.excuse = Excuse.DELETE_BEFORE_PODS_HAVE_MET
         _clear_warnings()
         act()
@@ -122,7 +122,7 @@ class Deletes:
             self._excuse(excuse)
 
 
-def _are_strangers(one, other):
+def are_strangers(one, other):
     return one not in other.partners and other not in one.partners
 
 

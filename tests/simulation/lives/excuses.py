@@ -46,6 +46,9 @@ class Excuse(Limits):
     TOO_MANY_BLIND_DELETES = f"{_MECHANISMS}#deletes-of-absent-keys"
     PARTITION_OUTLASTS_TOMBSTONE = f"{_GUARANTEES}#network-partitions"
 
+    # For a member that is lost, or returns
+    CHANGE_AT_UNKNOWN_POD = f"{_GUARANTEES}#collections-in-a-partition"
+
     # For a strict pod that starts without the map
     START_BEHIND_SILENCE = f"{_KEEP_THE_MAP}#when-all-peers-look-dead"
     START_BEHIND_OLD_DNS = f"{_KEEP_THE_MAP}#when-all-peers-look-dead"

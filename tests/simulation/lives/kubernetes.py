@@ -43,6 +43,8 @@ class Pod:
     deleted_at: float = math.inf
     exit_seconds: float = 0
     """The time from its sidecar's stop until the process has ended."""
+    unlisted_at: float = math.inf
+    """Since when DNS has dropped it although it runs, on the monotonic clock."""
     closed_until: float = -math.inf
     """When a policy stopped dropping the connections to it; infinite while that lasts."""
 
@@ -85,7 +87,7 @@ class Deployment:
         self._replica_sets = Counter()
         self._numbers = count(1)
         self.dns_seconds = dns_seconds
-        self._peers_service = CachedService(timeline, dns_seconds, lambda: self.pods)
+        self._peers_service = CachedService(timeline, dns_seconds, self._listed)
         self._ready_service = CachedService(timeline, dns_seconds, self._listed_as_ready)
         self.has_closed_port = False
         """Whether a policy drops the connections to all pods, also to future ones."""
@@ -132,6 +134,9 @@ class Deployment:
         self.has_closed_port = True
         for pod in self.pods:
             pod.closed_until = math.inf
+
+    def _listed(self):
+        return [pod for pod in self.pods if pod.unlisted_at == math.inf]
 
     def _listed_as_ready(self):
         return [pod for pod in self.pods if pod.known_ready_from < math.inf]

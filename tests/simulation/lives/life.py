@@ -15,6 +15,7 @@ from tests.simulation.lives.checks import Checks, Violation
 from tests.simulation.lives.deletes import Deletes
 from tests.simulation.lives.excuses import Excuse
 from tests.simulation.lives.kubernetes import UNREADY_AFTER_SECONDS, Deployment, Template
+from tests.simulation.lives.members import Members
 from tests.simulation.lives.network import SMALL_BYTES, Network
 from tests.simulation.lives.survival import Survival
 from tests.simulation.lives.switches import Switches
@@ -47,6 +48,7 @@ class Life(logging.Handler):
         self._survival = survival = Survival(timeline, self._excuse)
         self._deletes = deletes = Deletes(timeline, settings, self._excuse)
         self.application = Application(rng, checks, survival, deletes, self._note, settings.tombstone_ttl)
+        self.members = Members(timeline, rng, checks, self._excuse)
         self.switches = Switches(survival, self._excuse)
         timeline.after_step, network.on_request = checks.after_step, checks.on_request
         self._revisions = count(2)
@@ -130,12 +132,14 @@ class Life(logging.Handler):
         self.checks.watch(sidecar)
         self._survival.watch(sidecar)
         self._deletes.watch(sidecar)
+        self.members.watch(sidecar)
         self._note(sidecar, f"starts as a node of {sidecar.settings.cluster_name}")
         sidecar.new_thread("application", partial(self.application.run, sidecar)).start()
 
     def _on_exit(self, sidecar):
         self._survival.on_exit(sidecar)
         self._deletes.on_exit(sidecar)
+        self.members.on_exit(sidecar)
 
     # Operations
 
@@ -169,6 +173,11 @@ class Life(logging.Handler):
         machine.is_cut_off, machine.reaches_dns, machine.silent_until = True, reaches_dns, math.inf
         machine.cut_off_at = min(machine.cut_off_at, self.timeline.now)
 
+    def drop_from_dns(self, pod):
+        """As if Kubernetes had given up a pod on a lost machine. The end of all faults lists the pod again."""
+        self._note(pod.name, "is dropped from DNS, and goes on running")
+        pod.unlisted_at = min(pod.unlisted_at, self.timeline.now)
+
     def close_one_way(self, machine):
         self._begin_fault(machine, "accepts no connections from the others")
         machine.accepts_connections, machine.silent_until = False, math.inf
@@ -198,7 +207,7 @@ class Life(logging.Handler):
 
     def move_clock(self, machine, lead):
         self._begin_fault(machine, f"has its clock moved by {lead} s")
-        machine.clock_lead = lead
+        machine.clock_lead, self.members.had_wrong_clock = lead, True
 
     def correct_clock(self, machine):
         machine.clock_lead = 0
@@ -251,7 +260,7 @@ class Life(logging.Handler):
             self._end_faults(machine)
         self.deployment.has_closed_port = False
         for pod in self.deployment.pods:
-            pod.closed_until = min(pod.closed_until, self.timeline.now)
+            pod.closed_until, pod.unlisted_at = min(pod.closed_until, self.timeline.now), math.inf
 
     def _end_faults(self, machine):
         machine.is_cut_off, machine.accepts_connections, machine.reaches_dns = False, True, True
@@ -293,6 +302,7 @@ class Life(logging.Handler):
             if states == {(True, deployment.sidecars[0].store.fingerprint())}:
                 self._survival.check_reads()
                 self._deletes.check_reads()
+                self.members.check_reads()
                 return
         raise Violation("no recovery", "the pods' maps differ")
 

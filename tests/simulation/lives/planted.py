@@ -1,9 +1,13 @@
 """Faults that the lives must find. Each function plants one in the product, with `patch` in place of `setattr`."""
 
+from gossip.atomic import messages, round_trip
 from gossip.keyspace import keyspace
+from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.effect import OVERWRITE
 from gossip.keyspace.executor import Executor
 from gossip.keyspace.replica_keyspace import ReplicaKeyspace
+from gossip.store import store
+from gossip.store.draft import Draft
 from gossip.store.entries.entry import NEVER
 from gossip.store.maintenance.clock_repair import ClockRepair
 from gossip.store.retention import blind_deletes
@@ -37,6 +41,40 @@ def no_blind_deletes(patch):
 @fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
 def rewrite_is_a_write(patch):
     patch(ReplicaKeyspace, "_has_acked_writes", lambda _: False)
+
+
+@fault(scripts.stolen_session_is_changed_on_two_other_sides, check="undone delete")
+def each_change_is_a_birth(patch):
+    patch(store, "inherit_lineage", lambda key, old, attributes, now: attributes)
+
+
+@fault(scripts.three_sides_change_collections, scripts.stale_pod_has_changed_collections, check="lost member")
+def collection_is_one_value(patch):
+    patch(DraftKeyspace, "logs_members", lambda *_: False)
+
+
+@fault(scripts.three_sides_change_collections, check="returned member")
+def log_has_no_removals(patch, edit=Draft.edit):
+    def without_removals(draft, key, value, attributes, changes):
+        edit(
+            draft,
+            key,
+            value,
+            attributes,
+            {name: is_set for name, is_set in changes.items() if is_set} or {b"other": True},
+        )
+
+    patch(Draft, "edit", without_removals)
+
+
+@fault(scripts.collections_change_beside_a_pod_that_dns_has_dropped, check="unexpected excuse")
+def votes_tell_of_no_fault(patch):
+    patch(round_trip, "decode_vote", lambda *arguments: messages.decode_vote(*arguments)._replace(misses_peer=False))
+
+
+@fault(scripts.stale_pod_has_a_collection_that_was_emptied_and_begun_anew, check="unexpected excuse")
+def doubted_collections_are_merged(patch):
+    patch(Doubt, "remove_replaced", lambda *_: None)
 
 
 @fault(scripts.minority_gets_page_views_after_a_log_out, check="undone delete")

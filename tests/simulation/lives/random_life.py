@@ -5,7 +5,7 @@ from functools import partial
 
 from gossip.sync.histories import GRACE_SECONDS
 from gossip.sync.push.wait_setting import ALL, MAJORITY
-from tests.simulation.lives.application import CROWD_SECONDS
+from tests.simulation.lives.application import CROWD_SECONDS, STEP_SECONDS
 from tests.simulation.lives.life import Life
 
 EVENTS = 8
@@ -37,6 +37,7 @@ class RandomLife(Life):
         replicas, dns_seconds = rng.choice([1, 1, 1, 2, 2, 3, 4]), rng.choice([1, 5, 5, 30])
         if self._has_long_faults:
             replicas = rng.choice([2, replicas + 2])
+        self._is_over = False
         self._install(replicas, dns_seconds)
 
     def _live(self):
@@ -63,6 +64,7 @@ class RandomLife(Life):
             weights |= {self._close_peer_port: 3, self.cut_all_power: 1}
         if self._has_crowds:
             weights |= {self._log_crowd_in: 4, self._cut_off_idle_pod: 8}
+        self._change_members()
         self.timeline.run(self._rng.choice([2, 12]))
         for event in self._rng.choices([*weights], [*weights.values()], k=EVENTS):
             self._logged_faults.clear()
@@ -74,6 +76,7 @@ class RandomLife(Life):
                 if self._rng.random() < 0.5:
                     self.heal()
             self.timeline.run(self._rng.choice([1, 3, 10, 10, 30, 100]) * self._rng.random())
+        self._is_over = True
         self.recover()
 
     # The applications
@@ -83,6 +86,14 @@ class RandomLife(Life):
             for wait in ALL, MAJORITY:
                 switch = self.switches.new(wait, is_named_like_session=self._rng.random() < 0.5)
                 self.switches.flip(switch, *self._rng.choices(sidecars, k=2))
+
+    def _change_members(self):
+        """Changes a collection at some pod, and does so again every few seconds until the faults end."""
+        for pod in self._at_most_one_pod():
+            if pod.is_ready and pod.sidecar and pod is not self.application.idle_pod:
+                self.members.change_any(pod.sidecar)
+        if not self._is_over:
+            self.timeline.call_later(self._rng.uniform(0, 2 * STEP_SECONDS), self._change_members)
 
     def _delete_many_keys(self):
         for sidecar in self.deployment.sidecars[:1]:
@@ -140,6 +151,8 @@ class RandomLife(Life):
     def _cut_off(self):
         reaches_dns = self._rng.random() < 0.7
         self.cut_off(self._some_machine(), reaches_dns)
+        if self._rng.random() < 0.2:  # three sides
+            self.cut_off(self._some_machine())
 
     def _cut_off_idle_pod(self):
         """A crowd's sessions expire at one of two pods, while the other renews them."""

@@ -34,10 +34,10 @@ def send_write(sidecar, wait, name, *arguments):
     return is_acked or not executor.fails_without_acks
 
 
-def _await_reads(sidecar):
+def _await_reads(sidecar, reads):
     """Waits in virtual time, before the read gate would block the only real thread."""
     deadline = sidecar.timeline.now + READ_WAIT_SECONDS
-    while reason := sidecar.bootstrap.reads.delay_reason():
+    while reason := reads.delay_reason():
         if sidecar.timeline.now >= deadline:
             raise NotBootstrapped(reason)
         sidecar.sleep(0.1)

@@ -127,6 +127,12 @@ class ScriptedLife(Life):
         self.wait_until(lambda: len(replies) == 3, "the user has all replies")
         self.expect(all(replies), "each SET gets OK")
 
+    def change_member(self, pod, key, name, is_set=True):
+        """Sets or removes a member of a collection, and waits for the reply, which must be OK."""
+        self._note(pod.sidecar, f"{'sets' if is_set else 'removes'} {name} in {key}")
+        replies = self.members.change(pod.sidecar, key.encode(), name.encode(), is_set)
+        self.expect(self.wait_until(lambda: replies, "the client has its reply")[0], "the command gets OK")
+
     def leave_tombstone(self, pod):
         """Writes and deletes a key. The end of its tombstone raises the pod's GC watermark."""
         self.delete(pod, self.write(pod))

@@ -10,6 +10,7 @@ from tests.simulation.lives.application import CROWD_SECONDS, YEAR_SECONDS
 from tests.simulation.lives.catalog import Scripts
 from tests.simulation.lives.deletes import NOTICE_SECONDS
 from tests.simulation.lives.excuses import Excuse
+from tests.simulation.lives.members import FORGOTTEN_SECONDS
 from tests.simulation.lives.network import LATENCY_SECONDS
 from tests.simulation.lives.scripted_life import SETTLE_SECONDS
 
@@ -195,6 +196,99 @@ def partition_ends_before_the_tombstone(life):
     life.cut_off(life.b)
     life.delete(one, token)
     life.pass_time(150)
+
+
+# Log-outs and collections
+
+
+@script()
+def stolen_session_is_changed_on_two_other_sides(life):
+    one, *others = life.add_pods(life.a, life.b, life.c)
+    session = life.write(one, "session", ttl=HOUR)
+    life.cut_off(life.a)
+    life.cut_off(life.b)
+    life.delete(one, session)
+    for pod in others:
+        life.wait(2)
+        life.request(pod, "changes the stolen session", life.application.change_stolen_session, HOUR)
+
+
+def _fill_collections(life, pod):
+    for key in "set", "hash", "zset":
+        for name in "first", "second", "third":
+            life.change_member(pod, key, name)
+    life.wait(SETTLE_SECONDS)
+
+
+def _change_collections(life, pod, removed):
+    for key in "set", "hash", "zset":
+        life.change_member(pod, key, pod.host)
+        life.change_member(pod, key, removed, is_set=False)
+
+
+@script()
+def three_sides_change_collections(life):
+    pods = life.add_pods(life.a, life.b, life.c)
+    _fill_collections(life, pods[0])
+    life.cut_off(life.a)
+    life.cut_off(life.b)
+    for pod, removed in zip(pods, ("first", "second", "third"), strict=True):
+        _change_collections(life, pod, removed)
+    life.recover()
+    life.wait_until(lambda: not any(pod.sidecar.store.member_logs.keys for pod in pods), "the member logs are gone")
+
+
+def _drop_a_pod_from_dns(life):
+    """Returns a pod of the majority, after the cut-off pod has changed the collections."""
+    one, _, away = life.add_pods(life.a, life.a, life.b)
+    _fill_collections(life, one)
+    life.cut_off(life.b, reaches_dns=False)
+    life.drop_from_dns(away)
+    _change_collections(life, away, "first")
+    return one
+
+
+@script()
+def collections_change_beside_a_pod_that_dns_has_dropped(life):
+    one = _drop_a_pod_from_dns(life)
+    life.wait(120)
+    _change_collections(life, one, "second")
+    (new,) = life.add_pods(life.a)  # has never heard of the cut-off pod
+    _change_collections(life, new, "third")
+
+
+@script(Excuse.CHANGE_AT_UNKNOWN_POD, TOMBSTONE_TTL="86400")
+def collections_change_long_after_dns_has_dropped_a_pod(life):
+    one = _drop_a_pod_from_dns(life)
+    life.wait(FORGOTTEN_SECONDS + 150)
+    _change_collections(life, one, "second")
+
+
+@script()
+def stale_pod_has_changed_collections(life):
+    one, _, away = life.add_pods(life.a, life.a, life.b)
+    _fill_collections(life, one)
+    token = life.write(one)
+    life.wait(SETTLE_SECONDS)
+    life.cut_off(life.b)
+    _change_collections(life, away, "first")
+    _change_collections(life, one, "second")
+    _delete_for_good(life, one, token)
+    life.heal()
+    life.wait_until(lambda: _staleness(away).epoch, f"{away.name} is stale")
+    _change_collections(life, one, "third")
+
+
+@script()
+def stale_pod_has_a_collection_that_was_emptied_and_begun_anew(life):
+    one, *_ = life.add_pods(life.a, life.a, life.b)
+    life.change_member(one, "set", "old")
+    token = life.write(one)
+    life.wait(SETTLE_SECONDS)
+    life.cut_off(life.b)
+    life.change_member(one, "set", "old", is_set=False)
+    _delete_for_good(life, one, token)
+    life.change_member(one, "set", "new")
 
 
 # Values that repeat
