@@ -23,9 +23,9 @@ def test_request_survives_encoding(step, command_id, ballot, checksums):
     assert decode_request(encode_request(request)) == request
 
 
-@given(st.integers(0, 2), numbers, st.lists(st.integers(0, 9), min_size=1, max_size=4), st.booleans())
+@given(st.integers(0, 3), numbers, st.lists(st.integers(0, 9), min_size=1, max_size=4), st.booleans())
 def test_vote_survives_encoding(answer, floor, differing, is_truncated):
-    vote = Vote(answer > 0, floor, differing, is_truncated, consents=answer == 2)
+    vote = Vote(answer > 0, floor, differing, is_truncated, consents=answer == 2, misses_peer=answer == 3)
     assert decode_vote(encode_vote(vote), key_count=10) == vote
 
 
