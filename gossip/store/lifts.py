@@ -8,10 +8,9 @@ from collections import Counter
 from collections.abc import Collection, Set
 
 from gossip.clock import MICROS, UnixMicros
-from gossip.store.entries.attributes import MAX_ATTRIBUTES_BYTES, blind_mark_of, lineage_times_of
+from gossip.store.entries.attributes import MAX_ATTRIBUTES_BYTES, blind_mark_of, lineage_times_of, member_log_of
 from gossip.store.entries.entry import Entry, write_of
 from gossip.store.entries.lineage import join_lineages, lineage_of, may_be_session
-from gossip.store.entries.member_log import lift_members, may_have_later_members
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.member_logs import MemberLogs
 from gossip.store.table import Table
@@ -41,18 +40,18 @@ class Lifts:
     def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
         """Does what `Hooks.combine` says."""
         result = join_lineages(winner, loser) if _is_session(key, winner, loser) else winner
-        is_lifted = result.origin != winner.origin
-        joins_members = not is_lifted and may_have_later_members(result, loser, now)
-        if (result is winner and not joins_members) or self._must_stay(key, winner):
+        has_log = member_log_of(winner.attributes)
+        if (result is winner and not has_log) or self._must_stay(key, winner):
             return winner
-        if is_lifted and self._is_race(winner, loser, now):
+        ends_session = result.origin != winner.origin
+        if ends_session and self._is_race(winner, loser, now):
             return winner
-        if joins_members and (joined := self._member_logs.join(key, winner, loser)):
-            result = lift_members(result, loser, joined)
+        if has_log and not ends_session:
+            result = self._member_logs.combine(key, result, loser, now)
         if len(result.attributes) > MAX_ATTRIBUTES_BYTES:  # only a faulty peer's attributes are so long
             return winner
         if result.origin != winner.origin:
-            self.counts["session" if is_lifted else "collection"] += 1
+            self.counts["session" if ends_session else "collection"] += 1
         return result
 
     def _must_stay(self, key: bytes, winner: Entry) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from gossip.clock import UnixMicros
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.attributes import member_log_of, replace_member_log
@@ -22,8 +23,10 @@ from gossip.store.entries.member_log import (
     MemberChanges,
     MemberLog,
     join_members,
+    lift_members,
     may_have_later_members,
     next_log,
+    with_expiry_of,
 )
 from gossip.store.hooks import Items
 from gossip.store.merge import newest
@@ -112,22 +115,27 @@ class MemberLogs:
                 if pair not in self._joined and may_have_later_members(winner, loser, now):
                     self.before_joining()
                     pairs.append(pair)
-                    self._joined[pair] = self._join(key, winner, loser)
+                    self._joined[pair] = self._join(key, winner, loser, now)
             yield
         finally:
             for pair in pairs:
                 self._joined.pop(pair, None)
 
-    def join(self, key: bytes, winner: Entry, loser: Entry) -> Joined | None:
-        """Returns the result of `join_members`, within the limits; None if the winner stays as it is."""
+    def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
+        """Returns the entry that replaces a key's two entries, with the loser's later members and its renewal."""
+        renewed = with_expiry_of(winner, loser, now)
+        if not may_have_later_members(renewed, loser, now):
+            return renewed
         try:
-            return self._joined[key, winner.write_id, loser.write_id]
+            joined = self._joined[key, winner.write_id, loser.write_id]
         except KeyError:
-            return self._join(key, winner, loser)
+            joined = self._join(key, renewed, loser, now)
+        return lift_members(renewed, loser, joined, now) if joined else renewed
 
-    def _join(self, key: bytes, winner: Entry, loser: Entry) -> Joined | None:
+    def _join(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Joined | None:
+        """Returns the result of `join_members`, within the limits; None if the winner's members stay."""
         try:
-            if not (joined := join_members(winner, loser)):
+            if not (joined := join_members(winner, loser, now)):
                 return None
         except DamagedCollection:
             return None

@@ -1,4 +1,4 @@
-"""On real nodes, partitions undo no log-out and lose no member. A node of the last release passes the rules' data on."""
+"""On real nodes, partitions undo no log-out and lose no member. Nodes of the last release pass the marks on."""
 
 import itertools
 import random

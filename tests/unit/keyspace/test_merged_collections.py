@@ -81,6 +81,28 @@ def test_each_member_ends_as_its_latest_command_left_it(sides, before, during, r
 
 
 @pytest.mark.parametrize("first_sync", ["ac", "ca"])
+@pytest.mark.parametrize(
+    ("ttl", "during", "members", "ttl_left"),
+    [
+        (100, "a: SADD @ c | c: EXPIRE @ 900", "a b c", 900),
+        (100, "a: SADD @ c; EXPIRE @ 900 | c: SADD @ d", "a b c d", 898),
+        (100, "a: SADD @ c; EXPIRE @ 900 | c: SADD @ d; EXPIRE @ 500", "a b c d", 898),
+        (900, "a: SADD @ c; EXPIRE @ 100 | c: PING", "a b c", 98),
+        (900, "a: EXPIRE @ 100; SADD @ c | c: PING", "a b c", 98),
+        (900, "a: EXPIRE @ 1000; SADD @ c; MULTI; SADD @ d; EXPIRE @ 100; EXEC", "a b c d", 100),
+        (900, "a: SADD @ c; EXPIRE @ 1 | c: PING", "", -2),
+        (5, "a: SADD @ c; EXPIRE @ 900 | c: SREM @ a | c: PING", "b c", 896),
+        (5, "c: SREM @ a | a: SADD @ c; EXPIRE @ 900 | c: PING", "b c", 898),
+        (5, "a: SREM @ a | c: EXPIRE @ 900 | c: PING", "b", 898),
+        (5, "a: SREM @ a | c: EXPIRE @ 900 | a: SADD @ c; EXPIRE @ 60", "b c", 898),
+    ],
+)
+def test_renewal_on_either_side_keeps_the_collection(sides, ttl, during, members, ttl_left, first_sync):
+    assert after_partition(sides, f"SADD @ a b; EXPIRE @ {ttl}", during, first_sync=first_sync) == members
+    assert sides.ask("b", "TTL", KEY) == ttl_left
+
+
+@pytest.mark.parametrize("first_sync", ["ac", "ca"])
 def test_collections_merge_before_a_pod_has_noticed_the_fault(sides, first_sync):
     during = "a: SADD @ b | c: SADD @ c; SREM @ a"
     assert after_partition(sides, "SADD @ a", during, is_noticed=False, first_sync=first_sync) == "b c"
