@@ -9,15 +9,13 @@ import sys
 
 from bench.load import BadReply
 
-DEFAULT = "headline"
+DEFAULT = "features"
 
 SUBCOMMANDS = {
-    "headline": "throughput, latency and CPU of three nodes, beside Redis with two replicas (the default)",
-    "network": "what a web request waits for at its sidecar, and at one Redis server across a network",
-    "page-views": "latency and CPU of the page views of web frameworks, beside one Redis server across a network",
+    "features": "latency and CPU of each feature through each interface, beside Redis and memcached (the default)",
+    "page-views": "latency of page views and of single commands, beside one Redis server across a network",
     "rivals": "latency, failover and idle cost of three nodes, beside etcd and NATS KV",
-    "clients": "latency and CPU of a read with both Python clients, beside redis-py",
-    "atomic": "cost of atomic commands: uncontended, on a hot key, beside a slow pod, and by the size of a hash",
+    "atomic": "cost of atomic commands on a hot key, beside a slow pod, and on a large sorted set",
     "compare": "CPU per operation, or of each Redis command, relative to another git revision or folder",
     "scale": "latency, CPU and new connections of a write that waits for many nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
@@ -42,7 +40,7 @@ def usage() -> str:
 
 
 def main(arguments: list[str]) -> None:
-    """Runs the subcommand that the first argument names, or the headline benchmark if there are only options."""
+    """Runs the subcommand that the first argument names, or `features` if there are only options."""
     if arguments[:1] in (["-h"], ["--help"]):
         print(usage())
         return

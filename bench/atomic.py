@@ -1,30 +1,24 @@
-"""Measures atomic commands on nodes with a peer secret.
+"""Measures atomic commands under contention, on nodes with a peer secret. `features` has the uncontended ones.
 
-- uncontended: commands on different keys at one of three nodes, taking turns with a `SETEX` that waits for all pods.
-  `INCR` and `DEL` should cost no more CPU than `SET NX`. Keys and values are those of the headline benchmark.
 - hot-key: 1 or 8 clients at each node increment the same field of a hash. The field must count each success. If nodes
   take fair turns, their shares of the successes are equal.
 - slow-pod: one of three nodes is stopped for 80 of each 100 ms, while all three get 60 requests/s in total for one key.
   Latencies are those of the two healthy nodes' clients; errors are those of all clients.
 - counters: 200 `INCR`/s in total for one key, over 3 and 8 nodes, with and without atomic counters.
-- hashes: one client writes or reads one field of a hash, by the number of fields.
-- memcached: one client's commands at one of three nodes, with the default `MEMCACHED_WAIT=all` and with 0.
-- sorted-sets: the CPU, the memory and the delay of other clients, compared with the same work on a hash.
+- sorted-sets: the memory and the delay of other clients for a large sorted set, compared with a hash.
 
 The parts slow-pod and counters are open loops: requests arrive at random times, and a slow reply delays no later
 request. Their runs last four times `--seconds`, and their percentiles cover the replies of all runs, errors included.
-In the other parts, latency, throughput and CPU are medians of the runs. CPU per operation is summed over all nodes.
+In the part hot-key, latency, throughput and CPU are medians of the runs. CPU per operation is summed over all nodes.
 Scripts need the extra `lupa`.
 """
 
-import itertools
-import random
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 from statistics import median
 
-from bench import servers, workloads
+from bench import servers
 from bench.common import (
     add_run_options,
     argument_parser,
@@ -34,26 +28,24 @@ from bench.common import (
     print_table_head,
     verdict,
 )
-from bench.load import BadReply, Workload
-from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_interleaved
+from bench.load import BadReply
+from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_runs
 from bench.sorted_sets import measure_sorted_sets
+from bench.workloads import redis
+from bench.workloads.checks import integer_or_error_reply
+from bench.workloads.data import VALUE_BYTES
 from tests.support.open_loop import Reply, run_open_loop
 from tests.support.resp import connected, encode
 from tests.support.slow_pod import rate_limit_request, run_beside_slow_pod
 
 NODES = 3
 SETEX = "`SETEX`, waits for all pods"
-SET_NX = "`SET NX EX`"
-NO_DEARER_THAN_SET_NX = ("`INCR`", "`DEL`")
-"""The commands whose target is the CPU of `SET NX`."""
 MAX_SLOW_POD_RATIO = 3
 """Target for the median latency beside a slow pod, as a multiple of the median of a waiting `SETEX`."""
 OPEN_LOOP_FACTOR = 4
 """Duration of an open-loop run, as a multiple of `--seconds`. A backlog takes seconds to build up."""
 INCREMENTS_PER_SECOND = 200
 LOCAL_COUNTERS_FLAG = "--atomic-counters=off"
-HASH_FIELDS = (10, 1_000, 10_000)
-FIELD_VALUE_BYTES = 20
 
 FIGURE_COLUMNS = ["operations/s", "median, ms", "p99, ms", "CPU per operation, µs"]
 
@@ -73,28 +65,6 @@ def runs_scripts() -> bool:
     return False
 
 
-def measure_uncontended(runs: int, seconds: float) -> None:
-    """Prints the figures of uncontended atomic commands, and their CPU relative to `SET NX`."""
-    commands = {
-        SETEX: workloads.redis_setex(),
-        SET_NX: workloads.redis_set_nx(),
-        "`HSET`": workloads.redis_hset(),
-        "`INCR`": workloads.redis_incr_many_keys(),
-        "`DEL`": workloads.redis_del(),
-    }
-    if runs_scripts():
-        commands["`EVAL` that releases a lock"] = workloads.redis_release_lock()
-    print_table_head(["command"], ["clients", *FIGURE_COLUMNS, "CPU ratio to `SET NX`", "at most 1"])
-    for clients in (1, 8):
-        with servers.cluster(NODES) as cluster:
-            subjects = [(cluster, workload) for workload in commands.values()]
-            results = dict(zip(commands, measure_interleaved(subjects, Load(clients), runs, seconds), strict=True))
-        for label, figures in results.items():
-            ratio = figures.cpu_micros / results[SET_NX].cpu_micros
-            target = verdict(ratio <= 1) if label in NO_DEARER_THAN_SET_NX else ""
-            print_cells(label, clients, *figure_cells(figures), f"{ratio:.2f}", target)
-
-
 class SuccessCount:
     """Counts the successful increments of all runs, including the warm-up."""
 
@@ -103,7 +73,7 @@ class SuccessCount:
 
     def is_complete(self, reply: bytes) -> bool:
         """Returns whether the bytes are a whole reply, and counts the reply if it is an integer."""
-        is_complete = workloads.integer_or_error_reply(reply)
+        is_complete = integer_or_error_reply(reply)
         if is_complete and reply.startswith(b":"):
             self.successes += 1
         return is_complete
@@ -115,11 +85,11 @@ def measure_hot_key(runs: int, seconds: float) -> None:
     print_table_head([], [*load_columns, *FIGURE_COLUMNS, "errors", "of commands", "successes by node, %"])
     for size in (NODES, 8):
         count = SuccessCount()
-        workload = workloads.redis_hot_key()._replace(is_complete=count.is_complete)
+        workload = redis.hot_key()._replace(is_complete=count.is_complete)
         with servers.cluster(size) as cluster:
             for clients in (1, 8):
                 load = Load(clients, at_all_processes=True)
-                (figures,) = measure_interleaved([(cluster, workload)], load, runs, seconds)
+                figures = measure_runs(cluster, workload, load, runs, seconds)
                 with connected(cluster.nodes[0].redis_port) as client:
                     total = client.ask("HINCRBY", "hot", "count", 0)
                 if not isinstance(total, int) or total < count.successes:
@@ -161,7 +131,7 @@ def latency_cells(replies: Sequence[Reply]) -> list[str]:
 def measure_slow_pod(runs: int, seconds: float) -> None:
     """Prints latencies and errors of commands on one key beside a slow pod, and each median relative to `SETEX`."""
     # With a TTL under a minute, writing the same bytes again is no renewal, and so waits for all pods.
-    requests = {SETEX: encode("SETEX", "session", 30, "v" * workloads.VALUE_BYTES)}
+    requests = {SETEX: encode("SETEX", "session", 30, "v" * VALUE_BYTES)}
     if runs_scripts():
         requests["`EVAL` of a rate limiter"] = rate_limit_request("limit")
     requests["`INCR`"] = encode("INCR", "counter")
@@ -195,78 +165,11 @@ def measure_counters(runs: int, seconds: float) -> None:
             print_cells(label, size, *latency_cells(replies), errors, f"{len(replies):,}")
 
 
-def create_hash(port: int, field_count: int) -> dict[str, Workload]:
-    """Writes a hash with this many fields, and returns `HSET` and `HGET` of its fields in random order, by name."""
-    key = f"hash:{field_count}"
-    fields = [f"field:{number:05}" for number in range(field_count)]
-    with connected(port) as client:
-        pairs = (word for field in fields for word in (field, "v" * FIELD_VALUE_BYTES))
-        if (reply := client.ask("HSET", key, *pairs)) != field_count:
-            raise BadReply(f"expected {field_count} new fields, got {reply!r}")
-    random.Random(1).shuffle(fields)
-    # Each write has a new value, because a write that changes nothing needs no replication.
-    writes = (
-        encode("HSET", key, field, f"{number:0{FIELD_VALUE_BYTES}}")
-        for number, field in enumerate(itertools.cycle(fields))
-    )
-    reads = itertools.cycle([encode("HGET", key, field) for field in fields])
-    header = b"$%d\r\n" % FIELD_VALUE_BYTES
-    return {
-        "`HSET`": Workload("redis", writes, workloads.fixed_reply(b":0\r\n"), is_write=True),
-        "`HGET`": Workload("redis", reads, workloads.fixed_reply(header, len(header) + FIELD_VALUE_BYTES + 2)),
-    }
-
-
-def measure_hashes(runs: int, seconds: float) -> None:
-    """Prints the figures of `HSET` and `HGET` of one field, for each size of hash."""
-    print_table_head(["command"], ["fields", *FIGURE_COLUMNS])
-    with servers.cluster(NODES) as cluster:
-        rows = [
-            (label, field_count, workload)
-            for field_count in HASH_FIELDS
-            for label, workload in create_hash(cluster.nodes[0].redis_port, field_count).items()
-        ]
-        results = measure_interleaved([(cluster, workload) for *_, workload in rows], Load(), runs, seconds)
-    for (label, field_count, _), figures in zip(rows, results, strict=True):
-        print_cells(label, f"{field_count:,}", *figure_cells(figures))
-
-
-def measure_memcached(runs: int, seconds: float) -> None:
-    """Prints the latency and the CPU of memcached commands that don't wait, and that wait for all pods."""
-    commands = {
-        "`get`": workloads.memcached_get(),
-        "`set`": workloads.memcached_set(),
-        "`set` of 100 kB": workloads.memcached_set_large(100_000),
-        "`set` of 1 MB": workloads.memcached_set_large(1_000_000),
-        f"{workloads.BATCH} `set` in a pipeline": workloads.memcached_set_pipeline(),
-        f"{workloads.BATCH} `set` with `noreply`": workloads.memcached_set_pipeline(noreply=True),
-        "`touch`": workloads.memcached_touch(),
-        "`add`": workloads.memcached_add(),
-        "`incr`": workloads.memcached_incr(b"hits"),
-        "`delete`": workloads.memcached_delete(),  # last, because the others need the keys
-    }
-    print_table_head(["command"], ["wait 0: median, ms", "CPU, µs", "wait all: median, ms", "CPU, µs"])
-    with (
-        servers.cluster(NODES, "--memcached-port=0", "--memcached-wait=0") as local,
-        servers.cluster(NODES, "--memcached-port=0") as waiting,
-    ):
-        for cluster in (local, waiting):
-            cluster.nodes[0].put("hits", b"0")
-        for label, workload in commands.items():
-            results = measure_interleaved([(local, workload), (waiting, workload)], Load(), runs, seconds)
-            print_cells(
-                label, *(cell for each in results for cell in (f"{each.median_ms:.2f}", f"{each.cpu_micros:,.0f}"))
-            )
-
-
 PARTS = {
-    "uncontended": measure_uncontended,
     "hot-key": measure_hot_key,
     "slow-pod": measure_slow_pod,
     "counters": measure_counters,
-    "hashes": measure_hashes,
-    "memcached": measure_memcached,
-    "sorted-sets": measure_sorted_sets,
+    "sorted-sets": lambda runs, _: measure_sorted_sets(runs),
 }
 
 

@@ -26,7 +26,7 @@ from bench.common import argument_parser, child_command, percentile_99, print_ta
 from bench.load import Run, Workload, run_closed_loop
 from bench.measurement import cpu_seconds
 from bench.servers import redis, secret_file
-from bench.workloads import http_reply
+from bench.workloads.checks import http_reply
 from gossip.cli.run_node import GIL_SWITCH_SECONDS
 from gossip.clock import MICROS
 from gossip.config import settings
@@ -128,7 +128,7 @@ def measure_undisturbed(count: int, is_setex: bool) -> None:
 def redis_full_sync_seconds(count: int, is_setex: bool) -> float:
     """Returns the time from `REPLICAOF` until an empty Redis serves `count` such keys."""
     ttl = ("EX", TTL_SECONDS) if is_setex else ()
-    with redis(replicas=0) as full, redis(replicas=0) as new:
+    with redis() as full, redis() as new:
         (port,) = full.ports["redis"]
         with connected(port) as primary, connected(*new.ports["redis"]) as replica:
             primary.ask("FLUSHALL")

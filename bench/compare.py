@@ -6,10 +6,13 @@ batches by their timing: there, the versions take turns on all cores, and the in
 
 A sample is the CPU time of both versions for about 0.1 s of requests, summed over their nodes. The ratio is the median
 over the samples, and is below 1 if this checkout is cheaper. The interval holds the true median with a probability of
-95 percent. Keys, values and headers are those of the headline benchmark.
+95 percent.
+
+Rows that begin with "time of" compare latencies instead. There, the versions take turns on all cores, and operations go
+to the nodes in turn. Relays can add a round trip to the links between the nodes.
 
 A row whose requests fail shows the error, and makes the exit status 1. With the defaults, the comparison takes about
-three minutes.
+five minutes.
 
 With --commands, the rows are those of the whole Redis command table (`command_cases.py`): on values of three sizes,
 plain, in a transaction and in a script, with 24 clients at three nodes. Each row gets one short sample, and only a
@@ -20,19 +23,23 @@ exit status 1.
 import math
 import os
 import tempfile
-from collections.abc import Callable, Generator, Iterable, Sequence
-from contextlib import ExitStack, closing
-from itertools import cycle, groupby, islice, product
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from itertools import cycle, islice, product
 from pathlib import Path
 from statistics import median
 from time import perf_counter, sleep
 from typing import NamedTuple
 
-from bench import command_cases, servers, workloads
+from bench import command_cases, servers
 from bench.common import argument_parser, machine, print_cells, print_table_head
-from bench.load import BadReply, Connection, Workload, run_closed_loop
-from bench.measurement import cpu_of
+from bench.load import BadReply, Connection, Workload, operations, run_closed_loop
+from bench.measurement import Cost, cpu_of, take_turn
+from bench.relay import Link, Relays
+from bench.workloads import http, memcached, redis, views
 from tests.support.nodes import ROOT
+from tests.support.resp import connected
 
 SAMPLE_SECONDS = 0.1
 WARM_UP_SAMPLES = 3
@@ -55,27 +62,60 @@ class Row(NamedTuple):
     """Samples that don't count. Many nodes need seconds until they have opened their links to each other."""
     connections: int = 1
     """Number of connections to a node, which the one client uses in turn."""
+    compares_time: bool = False
+    round_trip_ms: float = 0.0
+    """The latency of the links between the nodes, if it is not that of loopback."""
+    samples: int = 60
 
+
+def time_row(name: str, make_workload: Callable[[], Workload], **options: float) -> Row:
+    return Row(f"time of {name}", make_workload, compares_time=True, **options)
+
+
+VIEWS = "express", "flask", "asp.net", "spring", "laravel", "express-rate-limit", "rack-attack", "django-ratelimit"
+"""One library for each pattern of commands."""
 
 ROWS = [
-    Row("Redis GET", workloads.redis_get),
-    Row("SETEX", workloads.redis_setex),
-    Row("SETEX, 100 per second", workloads.redis_setex, interval=0.01),
-    Row("SETEX of 10 kB", workloads.redis_setex_page),
-    Row("SET NX", workloads.redis_set_nx),
-    Row("INCR", workloads.redis_incr_many_keys),
-    Row("HSET at 10 fields", workloads.redis_hset_ten_fields),
-    Row("HTTP GET", workloads.http_get),
-    Row("HTTP GET, 24 connections in turn", workloads.http_get, connections=24),
-    Row("HTTP GET, 24 connections in turn, 100 per second", workloads.http_get, interval=0.01, connections=24),
-    Row("HTTP GET that accepts JSON", workloads.http_json_get),
-    Row("HTTP PUT", workloads.http_put),
-    Row("HTTP PUT, 100 per second", workloads.http_put, interval=0.01),
-    Row("HTTP PUT with wait=all", workloads.http_waiting_put),
-    Row("HTTP PUT, 8 nodes, 80 per second", workloads.http_put, interval=0.0125, nodes=8),
-    Row("HTTP PUT, 16 nodes, 160 per second", workloads.http_put, interval=1 / 160, nodes=16, warm_up_samples=60),
-    Row("SETEX, 8 clients", workloads.redis_setex, clients=8),
-    Row("SET NX, 8 clients", workloads.redis_set_nx, clients=8),
+    Row("Redis GET", redis.get),
+    Row("SETEX", redis.setex),
+    Row("SETEX, 100 per second", redis.setex, interval=0.01),
+    Row("SETEX of 10 kB", partial(redis.setex, 10_000)),
+    Row("SET NX", redis.lock),
+    Row("INCR", redis.incr),
+    Row("HSET at 10 fields", partial(redis.hset, 10)),
+    Row("memcached get", memcached.get),
+    Row("memcached set", memcached.store),
+    Row("HTTP GET", http.get),
+    Row("HTTP GET, 24 connections in turn", http.get, connections=24),
+    Row("HTTP GET, 24 connections in turn, 100 per second", http.get, interval=0.01, connections=24),
+    Row("HTTP GET that accepts JSON", http.get_json),
+    Row("HTTP PUT", partial(http.put, query="")),
+    Row("HTTP PUT, 100 per second", partial(http.put, query=""), interval=0.01),
+    Row("HTTP PUT with wait=all", http.waiting_put),
+    *(Row(f"page view of {name}", partial(views.workload, name), interval=0.01) for name in VIEWS),
+    # A key's renewals are over a quarter of a second apart, so that each reaches the peers.
+    Row("renewal of 200 kB", partial(redis.renew, 200_000), interval=0.3, samples=20),
+    Row("renewal of 8 MB", partial(redis.renew, 8_000_000), interval=0.4, samples=20),
+    Row("pipelined INCR and EXPIRE of 200 new keys", partial(redis.counter_pipeline, 200), samples=30),
+    Row("HTTP PUT, 8 nodes, 80 per second", partial(http.put, query=""), interval=0.0125, nodes=8),
+    Row(
+        "HTTP PUT, 16 nodes, 160 per second",
+        partial(http.put, query=""),
+        interval=1 / 160,
+        nodes=16,
+        warm_up_samples=60,
+    ),
+    Row("SETEX, 8 clients", redis.setex, clients=8),
+    Row("SET NX, 8 clients", redis.lock, clients=8),
+    time_row("a refused SET NX, round trip of 1 ms", redis.refused_lock, round_trip_ms=1, samples=20),
+    time_row(
+        "django-ratelimit's view, round trip of 1 ms",
+        partial(views.workload, "django-ratelimit"),
+        round_trip_ms=1,
+        samples=20,
+    ),
+    time_row("DEL of 30,000 keys in one command", partial(redis.delete_many, 30_000), warm_up_samples=0, samples=4),
+    time_row("DEL of 30,000 keys in thousands", partial(redis.delete_many, 1000, 30), warm_up_samples=0, samples=4),
 ]
 
 
@@ -103,7 +143,7 @@ def command_rows(sizes: Sequence[int]) -> list[CommandRow]:
 
 Side = tuple[servers.Cluster, Workload]
 Samples = Generator[list[float]]
-"""An endless series of samples, each with the seconds of CPU time per operation of each side."""
+"""An endless series of samples, each with each side's seconds per operation."""
 
 
 def sample_in_step(row: Row, sides: Sequence[Side]) -> Samples:
@@ -117,42 +157,73 @@ def sample_in_step(row: Row, sides: Sequence[Side]) -> Samples:
             ]
         )
         while True:
-            before, ends_at, operations = [cpu_of(cluster) for cluster, _ in sides], perf_counter() + SAMPLE_SECONDS, 0
+            before, ends_at, count = [cpu_of(cluster) for cluster, _ in sides], perf_counter() + SAMPLE_SECONDS, 0
             while (started := perf_counter()) < ends_at:
                 connections = next(by_node)
                 connections.reverse()  # each side is the first in every other step
-                for connection in connections:
-                    connection.send()
-                for connection in connections:
-                    connection.await_reply()
-                operations += 1
+                for _ in range(sides[0][1].steps):
+                    for connection in connections:
+                        connection.send()
+                    for connection in connections:
+                        connection.await_reply()
+                count += 1
                 sleep(max(0.0, started + row.interval - perf_counter()))
-            yield [(cpu_of(cluster) - then) / operations for (cluster, _), then in zip(sides, before, strict=True)]
+            yield [(cpu_of(cluster) - then) / count for (cluster, _), then in zip(sides, before, strict=True)]
+
+
+def alternately(sides: Sequence[Side], measure: Callable[[servers.Cluster, Workload], float]) -> Samples:
+    """Measures one side after the other, in alternating order."""
+    while True:
+        yield [measure(*side) for side in sides]
+        yield [measure(*side) for side in reversed(sides)][::-1]
 
 
 def sample_in_turns(sides: Sequence[Side], clients: int, nodes: int = 1, seconds: float = SAMPLE_SECONDS) -> Samples:
-    """Runs closed-loop clients at each of the first nodes of one side after the other, in alternating order."""
+    """Runs closed-loop clients at each of the first nodes of one side after the other."""
 
-    def take_turn(cluster: servers.Cluster, load: Workload) -> float:
+    def cpu(cluster: servers.Cluster, load: Workload) -> float:
         before = cpu_of(cluster)
         run = run_closed_loop(cluster.ports[load.protocol][:nodes] * clients, load, seconds)
         return (cpu_of(cluster) - before) / len(run.latencies)
 
-    while True:
-        yield [take_turn(*side) for side in sides]
-        yield [take_turn(*side) for side in reversed(sides)][::-1]
+    return alternately(sides, cpu)
+
+
+def median_latency(cluster: servers.Cluster, load: Workload) -> float:
+    with operations(cluster.ports[load.protocol], load) as operate:
+        return take_turn(cluster, load, lambda: Cost(operate(), 0), SAMPLE_SECONDS).latency
 
 
 def take_samples(row: Row, clusters: Sequence[servers.Cluster], count: int) -> list[list[float]]:
     """Returns so many samples of a row. Raises BadReply."""
     sides = [(cluster, row.make_workload()) for cluster in clusters]
-    for cluster, load in sides:
-        cluster.preload(load.protocol)
-    with closing(sample_in_step(row, sides) if row.clients == 1 else sample_in_turns(sides, row.clients)) as series:
-        samples = [*islice(series, row.warm_up_samples, row.warm_up_samples + count)]
-    if unacked := sum(cluster.unacked_writes() for cluster in clusters):
-        raise BadReply(f"{unacked:.0f} writes got too few acks in time")
-    return samples
+    if row.compares_time:
+        series = alternately(sides, median_latency)
+    else:
+        series = sample_in_step(row, sides) if row.clients == 1 else sample_in_turns(sides, row.clients)
+    with closing(series), ExitStack() as stack:
+        for cluster, load in sides:
+            cluster.prepare(load)
+            stack.enter_context(cluster.demanding_acks())
+        return [*islice(series, row.warm_up_samples, row.warm_up_samples + count)]
+
+
+@contextmanager
+def clusters_for(row: Row, roots: Sequence[Path], has_secret: bool) -> Iterator[list[servers.Cluster]]:
+    """Runs new nodes of each version for a row, so that no row's keys or background work affect another."""
+    with ExitStack() as stack:
+        cores = os.sched_getaffinity(0)
+        stack.callback(os.sched_setaffinity, 0, cores)
+        if row.clients == 1 and not row.compares_time:
+            os.sched_setaffinity(0, {max(cores)})  # the nodes inherit it
+        relays = stack.enter_context(Relays())
+        route = {"route": relays.start} if row.round_trip_ms else {}
+        nodes = servers.clusters_of(roots, row.nodes, "--memcached-port=0", has_secret=has_secret, **route)
+        clusters = stack.enter_context(nodes)
+        if row.round_trip_ms:
+            with connected(relays.start(clusters[0].ports["redis"][0])) as bare:
+                relays.set_delay(Link(relays, lambda: bare.ask("PING")).find_delay(row.round_trip_ms))
+        yield clusters
 
 
 def compare_row(row: Row, clusters: Sequence[servers.Cluster], count: int) -> bool:
@@ -214,7 +285,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument(
         "--members", type=int, nargs="+", help="with --commands: the sizes, in members of 50 bytes; default 10 800 5000"
     )
-    parser.add_argument("--samples", type=int, help="samples for each row; default 60, or 11 with --commands")
+    parser.add_argument("--samples", type=int, help="samples for each row; default up to 60, or 11 with --commands")
     parser.add_argument("--no-secret", action="store_true", help="run the nodes without a peer secret")
     parser.add_argument(
         "--only", action="append", metavar="SUBSTRING", help="measure only rows whose name contains this; repeatable"
@@ -230,18 +301,17 @@ def main(arguments: list[str]) -> None:
     if options.samples is not None and options.samples < 1:
         parser.error("--samples must be at least 1")
     print(f"{machine()}; this checkout beside {options.other}")
-    cores, valid = os.sched_getaffinity(0), []
+    valid = []
     with tempfile.TemporaryDirectory() as scratch:
         roots = ROOT, servers.find_code(options.other, Path(scratch))
-        print_table_head(["workload"], ["CPU per operation, µs", "other", "ratio", "interval"])
+        print_table_head(["workload"], ["µs per operation", "other", "ratio", "interval"])
         if options.commands:
             with servers.clusters_of(roots, 3, has_secret=not options.no_secret) as clusters:
                 valid = [compare_command(row, clusters, options.samples or 11, bool(options.only)) for row in rows]
             print(f"\n{sum(valid)} of {len(rows)} rows take at most {MAX_RATIO} times the CPU")
         else:
-            for (nodes, clients), group in groupby(rows, lambda row: (row.nodes, row.clients)):
-                os.sched_setaffinity(0, {max(cores)} if clients == 1 else cores)  # the nodes inherit it
-                with servers.clusters_of(roots, nodes, has_secret=not options.no_secret) as clusters:
-                    valid += [compare_row(row, clusters, options.samples or 60) for row in group]
+            for row in rows:
+                with clusters_for(row, roots, has_secret=not options.no_secret) as clusters:
+                    valid.append(compare_row(row, clusters, options.samples or row.samples))
     if not all(valid):
         raise SystemExit(1)

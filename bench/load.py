@@ -7,13 +7,12 @@ Invariants:
 """
 
 import itertools
-import math
 import select
 import socket
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 REPLY_TIMEOUT_SECONDS = 30
@@ -24,17 +23,41 @@ class BadReply(Exception):
     """A server failed a request, so the figures of the run are invalid."""
 
 
+type Check = Callable[[bytes], bool]
+"""Returns whether the bytes received so far are a whole reply. Raises `BadReply` if they are a wrong reply."""
+
+
+class Exchange(NamedTuple):
+    """One request, with the check for its reply."""
+
+    request: bytes
+    is_complete: Check
+
+
+class Subscriber(NamedTuple):
+    """A second client, which gets a message for each operation."""
+
+    subscription: Exchange
+    is_delivered: Check
+
+
 class Workload(NamedTuple):
     """An endless stream of requests of one kind, with the check for their replies."""
 
     protocol: str
     """Selects the server's port: `http`, `redis` or `memcached`."""
     requests: Iterator[bytes]
-    is_complete: Callable[[bytes], bool]
-    """Returns whether the bytes received so far are a whole reply. Raises `BadReply` if they are a wrong reply."""
+    is_complete: Check
     is_write: bool = False
-    deletable_keys: int | None = None
-    """If each request deletes a preloaded key: the number of these keys, and so the most requests in one run."""
+    """Whether the peers may still have work after the reply, which a measurement of CPU must wait for."""
+    setup: Sequence[Exchange] = ()
+    """Writes the keys that the requests need. It uses their protocol, because each stores different attributes."""
+    setup_of_each_node: Sequence[Exchange] = ()
+    steps: int = 1
+    """Number of requests that make one operation, such as a page view. Only `operations` knows of it."""
+    max_operations: int | None = None
+    """The most operations in a turn, if each needs its own key: deletes, and renewals, which a node would merge."""
+    subscriber: Subscriber | None = None
     tolerates_errors: bool = False
     """Whether a closed loop counts Redis errors and goes on. `is_complete` must then accept errors."""
 
@@ -59,6 +82,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.port = port
         self._workload = workload
+        self._is_complete = workload.is_complete
         self._reply = b""
         self._sent_at = 0.0
 
@@ -70,8 +94,10 @@ class Connection:
 
     def send(self) -> None:
         """Sends the workload's next request."""
-        request = next(self._workload.requests)
-        self._reply = b""
+        self._start(next(self._workload.requests), self._workload.is_complete)
+
+    def _start(self, request: bytes, is_complete: Check) -> None:
+        self._is_complete, self._reply = is_complete, b""
         self._sent_at = time.perf_counter()
         self.socket.sendall(request)
 
@@ -80,8 +106,9 @@ class Connection:
         chunk = self.socket.recv(RECEIVE_BYTES)
         if not chunk:
             raise BadReply("the server closed the connection")
+        latency = time.perf_counter() - self._sent_at
         self._reply += chunk
-        return time.perf_counter() - self._sent_at if self._workload.is_complete(self._reply) else None
+        return latency if self._is_complete(self._reply) else None
 
     def got_error(self) -> bool:
         """Returns whether the last reply is a Redis error."""
@@ -90,6 +117,11 @@ class Connection:
     def round_trip(self) -> float:
         """Sends the workload's next request, waits for the whole reply, and returns the latency in seconds."""
         self.send()
+        return self.await_reply()
+
+    def exchange(self, exchange: Exchange) -> float:
+        """Sends a request that is not the workload's, waits for the whole reply, and returns the latency in seconds."""
+        self._start(*exchange)
         return self.await_reply()
 
     def await_reply(self) -> float:
@@ -101,12 +133,31 @@ class Connection:
                 return latency
 
 
+@contextmanager
+def operations(ports: Sequence[int], workload: Workload, subscriber_port: int = 0) -> Iterator[Callable[[], float]]:
+    """Yields a function that runs the next operation at the next port, and returns its latency in seconds.
+
+    With a subscriber, the operation ends when the subscriber has its message, too.
+    """
+    with ExitStack() as stack:
+        connections = itertools.cycle([stack.enter_context(Connection(port, workload)) for port in ports])
+        if subscriber := workload.subscriber:
+            listener = stack.enter_context(Connection(subscriber_port, workload))
+            listener.exchange(subscriber.subscription)
+
+        def operate() -> float:
+            connection = next(connections)
+            latency = sum(connection.round_trip() for _ in range(workload.steps))
+            return latency + (listener.exchange(Exchange(b"", subscriber.is_delivered)) if subscriber else 0)
+
+        yield operate
+
+
 def run_closed_loop(ports: Sequence[int], workload: Workload, seconds: float) -> Run:
     """Runs one client for each item of `ports`. Each sends its next request as soon as it has the previous reply."""
     latencies = []
     successes_by_port = Counter[int]()
     errors = 0
-    max_requests = workload.deletable_keys or math.inf
     with ExitStack() as stack:
         connections = [stack.enter_context(Connection(port, workload)) for port in ports]
         in_flight = {connection.socket.fileno(): connection for connection in connections}
@@ -128,7 +179,7 @@ def run_closed_loop(ports: Sequence[int], workload: Workload, seconds: float) ->
                 else:
                     latencies.append(latency)
                     successes_by_port[connection.port] += 1
-                if time.perf_counter() - start < seconds and len(latencies) + len(in_flight) <= max_requests:
+                if time.perf_counter() - start < seconds:
                     connection.send()
                 else:
                     poller.unregister(descriptor)

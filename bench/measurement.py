@@ -7,7 +7,8 @@ Invariants:
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from statistics import median
 from typing import NamedTuple
 
@@ -46,14 +47,13 @@ class Load(NamedTuple):
     """Number of closed-loop clients at the service's first process."""
     at_all_processes: bool = False
     """Whether each other process has as many closed-loop clients as the first."""
-    per_second: int | None = None
-    """If set, replaces the closed loop by this many requests per second, spread over all processes."""
 
-    def __str__(self) -> str:
-        if self.per_second:
-            return f"{self.per_second:,}/s"
-        clients = "1 client" if self.clients == 1 else f"{self.clients} clients"
-        return f"{clients} at each node" if self.at_all_processes else clients
+
+class Cost(NamedTuple):
+    """The latency and the CPU time of one operation, in seconds."""
+
+    latency: float
+    cpu: float
 
 
 def cpu_seconds(pid: int) -> float:
@@ -77,19 +77,12 @@ def measure(service: Service, workload: Workload, load: Load, seconds: float) ->
     A workload that tolerates errors needs only one successful request. The CPU time of its errors counts.
     """
     ports = service.ports[workload.protocol]
-    if workload.deletable_keys:
-        service.preload(workload.protocol, again=True)
-    unacked_before = service.unacked_writes()
-    cpu_before = [cpu_seconds(pid) for pid in service.pids]
-    if load.per_second:
-        run = run_paced(ports, workload, load.per_second, seconds)
-    else:
+    with nullcontext() if workload.tolerates_errors else service.demanding_acks():
+        cpu_before = [cpu_seconds(pid) for pid in service.pids]
         run = run_closed_loop((ports if load.at_all_processes else ports[:1]) * load.clients, workload, seconds)
-    if workload.is_write:
-        service.wait_until_replicated()
-    cpu = [cpu_seconds(pid) - before for pid, before in zip(service.pids, cpu_before, strict=True)]
-    if not workload.tolerates_errors and (unacked := service.unacked_writes() - unacked_before):
-        raise BadReply(f"{unacked:.0f} writes got too few acks in time")
+        if workload.is_write:
+            service.wait_until_replicated()
+        cpu = [cpu_seconds(pid) - before for pid, before in zip(service.pids, cpu_before, strict=True)]
     operations = len(run.latencies)
     if not operations:
         raise BadReply(f"all {run.errors} requests failed")
@@ -117,10 +110,22 @@ def cores_at_rate(service: Service, workload: Workload, per_second: int, seconds
     return (cpu_of(service) - cpu_before) / (time.perf_counter() - start)
 
 
-def warm_up(service: Service, workload: Workload, load: Load, seconds: float) -> None:
-    """Preloads the keys and runs the workload unmeasured, for `WARM_UP_SECONDS` but at most for `seconds`."""
-    service.preload(workload.protocol)
-    measure(service, workload, load, min(seconds, WARM_UP_SECONDS))
+def take_turn(service: Service, workload: Workload, operate: Callable[[], Cost], seconds: float) -> Cost:
+    """Runs operations one after the other, at least one. Returns their median latency and their mean CPU time.
+
+    A workload with `max_operations` gets its setup again first.
+    `operate` returns the client's CPU time, if that is to count, and the service's CPU time is added to it.
+    """
+    if workload.max_operations:
+        service.prepare(workload)
+    before, ends_at = cpu_of(service), time.perf_counter() + seconds
+    costs = [operate()]
+    while time.perf_counter() < ends_at and len(costs) != workload.max_operations:
+        costs.append(operate())
+    if workload.is_write:
+        service.wait_until_replicated()
+    latencies, client_cpu = zip(*costs, strict=True)
+    return Cost(median(latencies), (cpu_of(service) - before + sum(client_cpu)) / len(costs))
 
 
 def medians(runs: Sequence[Figures]) -> Figures:
@@ -129,16 +134,7 @@ def medians(runs: Sequence[Figures]) -> Figures:
     return Figures(*map(median, columns), sum(errors), tuple(map(sum, zip(*operations_by_port, strict=True))))
 
 
-def measure_interleaved(
-    subjects: Sequence[tuple[Service, Workload]], load: Load, runs: int, seconds: float
-) -> list[Figures]:
-    """Returns the median figures of each (service, workload) pair. The pairs take turns, in alternating order."""
-    for service, workload in subjects:
-        warm_up(service, workload, load, seconds)
-    results: list[list[Figures]] = [[] for _ in subjects]
-    turns = list(zip(subjects, results, strict=True))
-    for _ in range(runs):
-        for (service, workload), figures in turns:
-            figures.append(measure(service, workload, load, seconds))
-        turns.reverse()
-    return [medians(figures) for figures in results]
+def measure_runs(service: Service, workload: Workload, load: Load, runs: int, seconds: float) -> Figures:
+    """Returns the median figures of several runs, after an unmeasured one."""
+    measure(service, workload, load, min(seconds, WARM_UP_SECONDS))
+    return medians([measure(service, workload, load, seconds) for _ in range(runs)])

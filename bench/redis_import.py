@@ -41,7 +41,7 @@ def main(arguments: list[str]) -> None:
     if not shutil.which("redis-server"):
         raise SystemExit("this benchmark needs redis-server")
     print(machine())
-    with servers.redis(replicas=0) as source:
+    with servers.redis() as source:
         (port,) = source.ports["redis"]
         with connected(port) as client:
             for number in range(options.sessions):

@@ -64,7 +64,7 @@ class Relays:
 
 
 class Link:
-    """The relays' latency, as a bare `PING` to Redis shows it."""
+    """The relays' latency, as a bare `PING` through one of them shows it."""
 
     def __init__(self, relays: Relays, ping: Callable[[], object]) -> None:
         self._relays = relays

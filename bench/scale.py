@@ -17,10 +17,11 @@ from contextlib import ExitStack, contextmanager
 from ipaddress import ip_address
 from pathlib import Path
 
-from bench import count_connects, servers, workloads
+from bench import count_connects, servers
 from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head
 from bench.load import BadReply
 from bench.measurement import Load, measure, medians
+from bench.workloads import redis
 from tests.support.dns_server import NO_DNSMASQ, Dnsmasq, find_dnsmasq
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
@@ -61,11 +62,11 @@ def scaled_out(size: int, tally: Path) -> Iterator[servers.Cluster]:
 
 def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
     """Starts a cluster of `size` nodes, and returns the figures of its table row."""
-    workload, load = workloads.redis_setex(), Load(clients=1)
+    workload, load = redis.setex(), Load(clients=1)
     with tempfile.NamedTemporaryFile() as tally_file:
         tally = Path(tally_file.name)
         with scaled_out(size, tally) as cluster:
-            # The warm-up has no preload, because a bulk load at 128 nodes overloads a few cores.
+            # The warm-up has no setup, because a bulk load at 128 nodes overloads a few cores.
             measure(cluster, workload, load, seconds)
             connects_before = tally.stat().st_size
             results = [measure(cluster, workload, load, seconds) for _ in range(runs)]

@@ -1,4 +1,4 @@
-"""The servers that benchmarks measure: clusters of real nodes, Redis with replicas, and memcached.
+"""The servers that benchmarks measure: clusters of real nodes, Redis, and memcached.
 
 Each server is a process on this machine, with free ports. Leaving the server's `with` block stops the process. As in
 the install, nodes have a peer secret, and find their peers by name.
@@ -14,13 +14,11 @@ from pathlib import Path
 
 import requests
 
-from bench import workloads
-from bench.load import Connection
+from bench.load import BadReply, Connection, Workload
 from tests.support.nodes import ROOT, RunningNode, wait_until
 from tests.support.ports import free_ports
 from tests.support.programs import server_process
 from tests.support.releases import RELEASES
-from tests.support.resp import connected
 
 SETTLE_SECONDS = 120
 """Time limit for a cluster to form, and for its nodes to catch up with a run's writes."""
@@ -35,21 +33,14 @@ class Service:
         self.pids = pids
         self.ports = ports
         """For each protocol, the ports of the processes that accept clients."""
-        self._preloaded_protocol: str | None = None
 
-    def preload(self, protocol: str, again: bool = False) -> None:
-        """Writes all keys of the workloads over this protocol. Without `again`, a repeated preload does nothing.
-
-        A node stores different attributes for each protocol, so reads should find entries of their own protocol.
-        """
-        if protocol == self._preloaded_protocol and not again:
-            return
-        workload, request_count = workloads.preload(protocol)
-        with Connection(self.ports[protocol][0], workload) as connection:
-            for _ in range(request_count):
-                connection.round_trip()
+    def prepare(self, workload: Workload) -> None:
+        """Runs a workload's setup, and returns when all processes have its writes."""
+        for number, port in enumerate(self.ports[workload.protocol]):
+            with Connection(port, workload) as connection:
+                for exchange in *workload.setup_of_each_node, *(() if number else workload.setup):
+                    connection.exchange(exchange)
         self.wait_until_replicated()
-        self._preloaded_protocol = protocol
 
     def wait_until_replicated(self) -> None:
         """Returns when all processes have all writes. Only a cluster of nodes needs to wait."""
@@ -57,6 +48,14 @@ class Service:
     def unacked_writes(self) -> float:
         """Returns the number of writes that were reported as successful although too few peers acked them."""
         return 0
+
+    @contextmanager
+    def demanding_acks(self) -> Iterator[None]:
+        """Raises `BadReply` if a write in the `with` block got too few acks, because it then seems too cheap."""
+        before = self.unacked_writes()
+        yield
+        if unacked := self.unacked_writes() - before:
+            raise BadReply(f"{unacked:.0f} writes got too few acks in time")
 
 
 class Cluster(Service):
@@ -151,7 +150,7 @@ def cluster(
 
 
 @contextmanager
-def clusters_of(roots: Sequence[Path], size: int, *flags: str, **options: bool) -> Iterator[list[Cluster]]:
+def clusters_of(roots: Sequence[Path], size: int, *flags: str, **options: object) -> Iterator[list[Cluster]]:
     """Runs a `cluster` from the code in each of the `roots`."""
     with ExitStack() as stack:
         yield [stack.enter_context(cluster(size, *flags, root=root, **options)) for root in roots]
@@ -175,27 +174,13 @@ def find_code(version: str, scratch: Path) -> Path:
 
 
 @contextmanager
-def redis(replicas: int) -> Iterator[Service]:
-    """Runs a `redis-server` primary with this many replicas, without persistence."""
-    ports = free_ports(1 + replicas)
-    primary = ports[0]
-    with ExitStack() as stack:
-        pids = []
-        for port in ports:
-            folder = stack.enter_context(tempfile.TemporaryDirectory())  # A replica saves the primary's snapshot.
-            command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, "--save", ""]
-            command += ["--repl-diskless-sync-delay", "0"]
-            if port != primary:
-                command += ["--replicaof", "127.0.0.1", str(primary)]
-            pids.append(stack.enter_context(server_process(command, port)))
-        with connected(primary) as client:
-
-            def is_acked_by_all() -> bool:
-                client.ask("SET", "probe", "v")
-                return client.ask("WAIT", replicas, 100) == replicas
-
-            wait_until(is_acked_by_all, SETTLE_SECONDS, what="the replicas of Redis")
-        yield Service(pids, {"redis": [primary]})
+def redis() -> Iterator[Service]:
+    """Runs `redis-server` without persistence. It sends a new replica its data without the usual delay."""
+    (port,) = free_ports(1)
+    with tempfile.TemporaryDirectory() as folder:  # A replica saves the primary's snapshot.
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, "--save", ""]
+        with server_process([*command, "--repl-diskless-sync-delay", "0"], port) as pid:
+            yield Service([pid], {"redis": [port]})
 
 
 @contextmanager

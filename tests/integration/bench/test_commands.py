@@ -13,12 +13,10 @@ from tests.support.nodes import ROOT
 
 TINY = ("--runs=1", "--seconds=0.02")
 TINY_RUNS = {
-    "headline": [*TINY, "--clients=1"],
-    "network": ["--round-trips=0.3", "--seconds=0.02"],
-    "page-views": [f"--beside={ROOT}", "--views=express", "--round-trips=1", "--pods=2", "--seconds=0.02"],
+    "features": [*TINY, "--only=read", "--only=view"],
+    "page-views": ["--views=express", "--round-trips=1", "--seconds=0.02"],
     "rivals": [f"--beside={ROOT}", "--samples=1"],
-    "clients": [f"--beside={ROOT}", *TINY],
-    "atomic": ["--only=hashes", *TINY],
+    "atomic": ["--only=hot-key", *TINY],
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
@@ -90,7 +88,7 @@ def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
 
 @pytest.mark.release  # a benchmark fails if a busy machine delays an ack
 @pytest.mark.cpu
-@pytest.mark.parametrize("part", [part for part in atomic.PARTS if part not in ("uncontended", "hashes")])
+@pytest.mark.parametrize("part", [part for part in atomic.PARTS if part != "hot-key"])
 def test_other_parts_of_atomic_print_a_table(part):
     _, rows = table(bench("atomic", f"--only={part}", *TINY))
     assert rows

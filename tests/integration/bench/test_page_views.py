@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench import page_views, servers
-from bench.load import BadReply
-from bench.view_cases import VIEWS, User
-from tests.support.resp import connected
+from bench import servers
+from bench.load import BadReply, operations
+from bench.workloads import views
+from bench.workloads.views import VIEWS, User
 
 
 @pytest.fixture(scope="module")
@@ -20,18 +20,17 @@ def cluster() -> Iterator[servers.Cluster]:
 def test_returning_users_get_the_expected_replies(
     name: str, cluster: servers.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(page_views, "USERS", 3)
-    with page_views.logged_in(cluster, cluster.ports["redis"], VIEWS[name], 200) as visitors:
-        assert len(visitors.take_turn(page_views.Site(views_per_turn=9, interval_seconds=0))) == 9
+    monkeypatch.setattr(views, "USERS", 3)
+    cluster.prepare(workload := views.workload(name))
+    with operations(cluster.ports["redis"], workload) as view_page:
+        for _ in range(9):
+            view_page()
 
 
-@pytest.mark.parametrize("name", VIEWS)
+@pytest.mark.parametrize("name", [name for name in VIEWS if name != "SETEX"])
 def test_lost_key_invalidates_the_run(name: str, cluster: servers.Cluster) -> None:
-    view = VIEWS[name]
-    with connected(cluster.ports["redis"][0]) as pod:
-        visitors = page_views.Visitors(cluster, [pod], view, [User(view.make_key(), b"s" * 200, views=1)])
-        with pytest.raises(BadReply, match="got the reply"):
-            visitors.view_page()
+    with operations(cluster.ports["redis"], views.workload(name)) as view_page, pytest.raises(BadReply, match="reply"):
+        view_page()
 
 
 @pytest.mark.parametrize("name", VIEWS)

@@ -1,11 +1,13 @@
-"""The page views of `python -m bench page-views`: the commands that each library sends, and their right replies.
+"""The page views of web frameworks and rate limiters: the commands that each library sends, and their right replies.
 
 The commands and TTLs were recorded at a Redis server, except those of ASP.NET Core and Spring Session, which follow
 the libraries' sources. Keys have the libraries' default prefixes, because a key's name decides its order of eviction.
 """
 
 import hashlib
+import itertools
 import random
+import secrets
 import string
 import time
 import uuid
@@ -13,8 +15,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-Command = tuple[bytes | str | int, ...]
+from bench.load import Exchange, Workload
+from bench.workloads.checks import parsed_reply
+from bench.workloads.redis import Command
+from tests.support.resp import encode
 
+USERS = 101
+"""A prime, so that a user's views go to changing pods. At 200 views a second, a user returns after half a second, so a
+node can't merge two writes of one session into one push."""
 OK = "+OK"
 WINDOW_SECONDS = 3600
 """The rate limiters' window. It outlasts a measurement, so that each count is known."""
@@ -28,6 +36,9 @@ class Step(NamedTuple):
 
     def accepts(self, reply: object) -> bool:
         return self.expected(reply) if callable(self.expected) else reply == self.expected
+
+    def exchange(self) -> Exchange:
+        return Exchange(encode(*self.command), parsed_reply(self.accepts))
 
 
 @dataclass
@@ -94,6 +105,14 @@ def scs(user: User, ttl_seconds: int) -> Iterator[Step]:
     if user.views % 4 == 0:  # Go encodes a map in random order, which changed the bytes in 9 of 40 recorded views.
         user.change_session()
     yield Step(("SET", user.key, user.session, "PX", ttl_seconds * 1000 - 1), OK)
+
+
+def only_read(user: User, _: int) -> Iterator[Step]:
+    yield read_session(user)
+
+
+def only_write(user: User, ttl_seconds: int) -> Iterator[Step]:
+    yield Step(("SETEX", user.key, ttl_seconds, user.change_session()), OK)
 
 
 def symfony(user: User, ttl_seconds: int) -> Iterator[Step]:
@@ -272,4 +291,39 @@ VIEWS = {
     "django-ratelimit": rate_limiter(":1:rl:", django_ratelimit),
     "flask-limiter": rate_limiter("LIMITS:LIMITER/", flask_limiter),
     "laravel-throttle": rate_limiter(LARAVEL_PREFIX, laravel_throttle, laravel_begin_window),
+    "GET": string_session("sess:", 32, 3600, only_read),
+    "SETEX": string_session("sess:", 32, 3600, only_write),
+    "INCRBY": rate_limiter("rl:", lambda user: iter([count(user)])),
 }
+"""The views of each library, and then single commands for comparison."""
+
+
+def workload(name: str, session_bytes: int = 200) -> Workload:
+    """Returns the views of `USERS` users in turn. Its check follows its requests, so it serves only one client."""
+    view = VIEWS[name]
+    # Users start with different counts, so that each turn has its share of the views that scs writes differently.
+    users = [
+        User(view.make_key(), secrets.token_urlsafe(session_bytes)[:session_bytes].encode(), views=number)
+        for number in range(1, USERS + 1)
+    ]
+    setup = [step.exchange() for user in users for step in view.log_in(user)]
+    scripts = [Step(("SCRIPT", "LOAD", script), sha.encode()).exchange() for script, sha in SCRIPT_HASHES.items()]
+    latest: Exchange
+
+    def requests() -> Iterator[bytes]:
+        nonlocal latest
+        for user in itertools.cycle(users):
+            user.views += 1
+            for step in view.steps(user):
+                latest = step.exchange()
+                yield latest.request
+
+    return Workload(
+        "redis",
+        requests(),
+        lambda reply: latest.is_complete(reply),
+        is_write=True,
+        setup=setup,
+        setup_of_each_node=scripts,
+        steps=len([*view.steps(User("", b"", views=1))]),
+    )
