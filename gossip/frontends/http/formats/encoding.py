@@ -152,16 +152,22 @@ def write_value(
 def _is_text(value: bytes, max_bytes: float) -> bool:
     """Returns whether a value is UTF-8, and takes at most `max_bytes` with JSON's escapes."""
     try:
-        if len(value) > _PIECE_BYTES:
+        if max_bytes < math.inf:
             return sum(map(len, _escaped_pieces(value))) <= max_bytes
-        text = value.decode()
+        for _ in _text_pieces(value):  # decoding takes a fraction of the time of escaping
+            pass
     except UnicodeDecodeError:
         return False
-    return max_bytes == math.inf or len(json.dumps(text)) - len('""') <= max_bytes
+    return True
 
 
 def _escaped_pieces(value: bytes) -> Iterator[bytes]:
-    return (json.dumps(text)[1:-1].encode() for text in codecs.iterdecode(_pieces(value), "utf-8"))
+    return (json.dumps(text)[1:-1].encode() for text in _text_pieces(value))
+
+
+def _text_pieces(value: bytes) -> Iterable[str]:
+    """Returns a value as text, a long one in pieces. Raises UnicodeDecodeError, at the latest during the iteration."""
+    return codecs.iterdecode(_pieces(value), "utf-8") if len(value) > _PIECE_BYTES else [value.decode()]
 
 
 def _pieces(value: bytes) -> Iterator[bytes]:

@@ -1,8 +1,12 @@
+import io
+import json
 import socket
+from unittest.mock import Mock
 from urllib.parse import quote
 
 import pytest
 
+from gossip.frontends.http.formats import encoding
 from gossip.frontends.http.formats.negotiation import wants_json
 from gossip.net.http.reader import Reader
 from gossip.net.http.request import Request
@@ -145,3 +149,13 @@ def test_no_memory_is_reserved_for_small_responses() -> None:
     api.put("/map?k=a")
     assert response_and_reserved_bytes(api, "/keys?values=1")[1] == 0
     assert response_and_reserved_bytes(api, "/map?k=a")[1] == 0
+
+
+@pytest.mark.parametrize(("end", "field"), [("é".encode(), "value"), ("é".encode()[:1], "base64")])
+def test_large_value_is_escaped_at_most_once(end: bytes, field: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    escaped_pieces = Mock(wraps=encoding._escaped_pieces)
+    monkeypatch.setattr(encoding, "_escaped_pieces", escaped_pieces)
+    out = io.BytesIO()
+    encoding.write_value(out, {}, b"v" * 100_000 + end, {})
+    assert [*json.loads(out.getvalue())] == [field]
+    assert escaped_pieces.call_count == (field == "value")
