@@ -20,7 +20,6 @@ from gossip.cli import (
     client_commands,
     fail,
     flush,
-    transfer,
     write_line,
 )
 from gossip.cli.client_commands import NewParser
@@ -28,8 +27,20 @@ from gossip.cli.source_argument import names_server, quote_unknown, without_pass
 from gossip.parsing.spelling import most_similar
 
 
+def _declare_export(new_parser: NewParser) -> None:
+    from gossip.cli.transfer import declare_export  # slow, so only when it is needed
+
+    declare_export(new_parser)
+
+
+def _declare_import(new_parser: NewParser) -> None:
+    from gossip.cli.transfer import declare_import
+
+    declare_import(new_parser)
+
+
 def _declare_demo(new_parser: NewParser) -> None:
-    from gossip.cli.demo.run import declare_demo  # slow, so only when it is needed
+    from gossip.cli.demo.run import declare_demo
 
     declare_demo(new_parser)
 
@@ -53,8 +64,8 @@ COMMANDS = {
     "watch": ("Print each change of the map", client_commands.declare_watch),
     "publish": ("Send a message to all pods", client_commands.declare_publish),
     "subscribe": ("Print the messages of channels", client_commands.declare_subscribe),
-    "export": ("Write the map to a file", transfer.declare_export),
-    "import": ("Copy keys from an export, seed file or Redis, or check one", transfer.declare_import),
+    "export": ("Write the map to a file", _declare_export),
+    "import": ("Copy keys from an export, seed file or Redis, or check one", _declare_import),
     "peers": ("Print the state of the node's peers", client_commands.declare_peers),
     "stats": ("Print the node's statistics", client_commands.declare_stats),
     "doctor": ("Find problems with settings, DNS, ports, peers and clocks", _declare_doctor),
