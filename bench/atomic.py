@@ -5,7 +5,6 @@
 - slow-pod: one of three nodes is stopped for 80 of each 100 ms, while all three get 60 requests/s in total for one key.
   Latencies are those of the two healthy nodes' clients; errors are those of all clients.
 - counters: 200 `INCR`/s in total for one key, over 3 and 8 nodes, with and without atomic counters.
-- sorted-sets: the memory and the delay of other clients for a large sorted set, compared with a hash.
 
 The parts slow-pod and counters are open loops: requests arrive at random times, and a slow reply delays no later
 request. Their runs last four times `--seconds`, and their percentiles cover the replies of all runs, errors included.
@@ -30,7 +29,6 @@ from bench.common import (
 )
 from bench.load import BadReply
 from bench.measurement import WARM_UP_SECONDS, Figures, Load, measure_runs
-from bench.sorted_sets import measure_sorted_sets
 from bench.workloads import redis
 from bench.workloads.checks import integer_or_error_reply
 from bench.workloads.data import VALUE_BYTES
@@ -169,7 +167,6 @@ PARTS = {
     "hot-key": measure_hot_key,
     "slow-pod": measure_slow_pod,
     "counters": measure_counters,
-    "sorted-sets": lambda runs, _: measure_sorted_sets(runs),
 }
 
 

@@ -164,6 +164,7 @@ def main(arguments: list[str]) -> None:
     parser = argument_parser("bootstrap", __doc__)
     parser.add_argument("--entries", type=int, default=500_000, help="default 500,000, and twice that undisturbed")
     parser.add_argument("--setex", action="store_true", help="evictable entries with a TTL, as `SETEX` writes them")
+    parser.add_argument("--skip-reads", action="store_true", help="print only the first table")
     parser.add_argument("--run-full-node", type=int, nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args(arguments)
     if options.run_full_node:
@@ -173,6 +174,8 @@ def main(arguments: list[str]) -> None:
     if shutil.which("redis-server"):
         seconds = redis_full_sync_seconds(2 * options.entries, options.setex)
         print_target_row("full sync of a Redis replica", seconds, "s")
+    if options.skip_reads:
+        return
     print("\n| GET, 8 connections | requests/s | p99 ms, median | p99 ms, worst second | target | |")
     print("| --- | ---: | ---: | ---: | ---: | --- |")
     measure_reads(options.entries, options.setex)

@@ -1,4 +1,4 @@
-"""Helpers that the benchmarks share: command-line options, Markdown tables, percentiles and background writes."""
+"""Helpers that the benchmarks share: command-line options, Markdown tables and percentiles."""
 
 import argparse
 import math
@@ -6,12 +6,10 @@ import os
 import platform
 import re
 import sys
-import threading
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tests.support.load import Client
 from tests.support.nodes import ROOT
 
 
@@ -93,37 +91,3 @@ def milliseconds(function: Callable[..., object], *arguments: object) -> float:
 def child_command(subcommand: str, *arguments: object) -> list[str]:
     """Returns the command line that runs a subcommand of `python -m bench` in a child process."""
     return [sys.executable, "-m", "bench", subcommand, *map(str, arguments)]
-
-
-class PacedWrites:
-    """A thread that writes 100-byte values at a steady rate, until the end of the `with` block.
-
-    About every 2 ms, the thread also writes `time.perf_counter()` to the key `now`. A reader of that key at another
-    node can so compute the replication lag.
-    """
-
-    def __init__(self, client: Client, per_second: float) -> None:
-        self.count = 0
-        """Number of writes so far, without the writes to the key `now`."""
-        self._client = client
-        self._per_second = per_second
-        self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run)
-
-    def __enter__(self) -> PacedWrites:
-        self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._stop.set()
-        self._thread.join()
-
-    def _run(self) -> None:
-        start = time.perf_counter()
-        while not self._stop.is_set():
-            due = int((time.perf_counter() - start) * self._per_second)
-            for number in range(self.count, due):
-                self._client.put(f"key{number % 5000}", "v" * 100)
-            self.count = max(self.count, due)
-            self._client.put("now", f"{time.perf_counter():.6f}")
-            time.sleep(0.002)

@@ -4,7 +4,7 @@ A machine's speed changes from one moment to the next. So a cluster of each vers
 both get each request at the same moment. Rows with several clients are the exception, because their requests form
 batches by their timing: there, the versions take turns on all cores, and the interval is wider.
 
-A sample is the CPU time of both versions for about 0.1 s of requests, summed over their nodes. The ratio is the median
+A sample is the CPU time of both versions for 0.1 to 1 s of requests, summed over their nodes. The ratio is the median
 over the samples, and is below 1 if this checkout is cheaper. The interval holds the true median with a probability of
 95 percent.
 
@@ -12,7 +12,7 @@ Rows that begin with "time of" compare latencies instead. There, the versions ta
 to the nodes in turn. Relays can add a round trip to the links between the nodes.
 
 A row whose requests fail shows the error, and makes the exit status 1. With the defaults, the comparison takes about
-five minutes.
+eight minutes.
 
 With --commands, the rows are those of the whole Redis command table (`command_cases.py`): on values of three sizes,
 plain, in a transaction and in a script, with 24 clients at three nodes. Each row gets one short sample, and only a
@@ -66,6 +66,12 @@ class Row(NamedTuple):
     round_trip_ms: float = 0.0
     """The latency of the links between the nodes, if it is not that of loopback."""
     samples: int = 60
+    sample_seconds: float = SAMPLE_SECONDS
+
+
+def renewing_row(name: str, make_workload: Callable[[], Workload], interval: float) -> Row:
+    """Returns a row with long samples, because a node sends its renewals only four times a second."""
+    return Row(name, make_workload, interval=interval, warm_up_samples=1, samples=9, sample_seconds=1)
 
 
 def time_row(name: str, make_workload: Callable[[], Workload], **options: float) -> Row:
@@ -92,11 +98,11 @@ ROWS = [
     Row("HTTP PUT", partial(http.put, query="")),
     Row("HTTP PUT, 100 per second", partial(http.put, query=""), interval=0.01),
     Row("HTTP PUT with wait=all", http.waiting_put),
-    *(Row(f"page view of {name}", partial(views.workload, name), interval=0.01) for name in VIEWS),
+    *(renewing_row(f"page view of {name}", partial(views.workload, name), interval=0.01) for name in VIEWS),
     # A key's renewals are over a quarter of a second apart, so that each reaches the peers.
-    Row("renewal of 200 kB", partial(redis.renew, 200_000), interval=0.3, samples=20),
-    Row("renewal of 8 MB", partial(redis.renew, 8_000_000), interval=0.4, samples=20),
-    Row("pipelined INCR and EXPIRE of 200 new keys", partial(redis.counter_pipeline, 200), samples=30),
+    renewing_row("renewal of 200 kB", partial(redis.renew, 200_000), interval=0.025),
+    renewing_row("renewal of 8 MB", partial(redis.renew, 8_000_000), interval=0.5),
+    Row("pipelined INCR and EXPIRE of 200 new keys", partial(redis.counter_pipeline, 200), samples=20),
     Row("HTTP PUT, 8 nodes, 80 per second", partial(http.put, query=""), interval=0.0125, nodes=8),
     Row(
         "HTTP PUT, 16 nodes, 160 per second",
@@ -114,8 +120,8 @@ ROWS = [
         round_trip_ms=1,
         samples=20,
     ),
-    time_row("DEL of 30,000 keys in one command", partial(redis.delete_many, 30_000), warm_up_samples=0, samples=4),
-    time_row("DEL of 30,000 keys in thousands", partial(redis.delete_many, 1000, 30), warm_up_samples=0, samples=4),
+    time_row("DEL of 30,000 keys in one command", partial(redis.mass_delete, 30_000, 1), warm_up_samples=0, samples=3),
+    time_row("DEL of 30,000 keys in thousands", partial(redis.mass_delete, 1000, 30), warm_up_samples=0, samples=3),
 ]
 
 
@@ -157,7 +163,7 @@ def sample_in_step(row: Row, sides: Sequence[Side]) -> Samples:
             ]
         )
         while True:
-            before, ends_at, count = [cpu_of(cluster) for cluster, _ in sides], perf_counter() + SAMPLE_SECONDS, 0
+            before, ends_at, count = [cpu_of(cluster) for cluster, _ in sides], perf_counter() + row.sample_seconds, 0
             while (started := perf_counter()) < ends_at:
                 connections = next(by_node)
                 connections.reverse()  # each side is the first in every other step
@@ -203,7 +209,8 @@ def take_samples(row: Row, clusters: Sequence[servers.Cluster], count: int) -> l
         series = sample_in_step(row, sides) if row.clients == 1 else sample_in_turns(sides, row.clients)
     with closing(series), ExitStack() as stack:
         for cluster, load in sides:
-            cluster.prepare(load)
+            if not (row.compares_time and load.max_operations):  # else each turn begins with the setup
+                cluster.prepare(load)
             stack.enter_context(cluster.demanding_acks())
         return [*islice(series, row.warm_up_samples, row.warm_up_samples + count)]
 

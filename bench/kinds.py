@@ -123,7 +123,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--reads", type=int, default=80_000, help="reads for each row; default 80,000")
     settle_help = "pause in the warm-up, in which a node makes the cache's first values evictable; default 15"
     parser.add_argument("--settle-seconds", type=float, default=15, help=settle_help)
-    parser.add_argument("--only", default="", help="only the rows whose name has this text")
+    parser.add_argument("--only", nargs="+", default=[""], help="only the rows whose name has one of these texts")
     options = parser.parse_args(arguments)
     print(f"{machine()}\n\nEach cell has {options.beside}, and then this checkout.")
     columns = ["early sessions left", "late sessions left", "locks left", "refused", "hit rate", "target"]
@@ -131,5 +131,5 @@ def main(arguments: list[str]) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         roots = servers.find_code(options.beside, Path(scratch)), ROOT
         for row in ROWS:
-            if options.only in row.name:
+            if any(text in row.name for text in options.only):
                 measure(row, roots, options.mebibytes, options.reads, options.settle_seconds)

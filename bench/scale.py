@@ -3,6 +3,8 @@
 One closed-loop client writes at one node, the writer. All nodes are real processes, and share this machine's cores, so
 the latency in a large cluster is higher than with a machine for each pod.
 
+The *lag* is the time until all nodes have an HTTP write that doesn't wait, on a quiet cluster, polls included.
+
 As in the install, the nodes have a peer secret and find each other by DNS, which needs dnsmasq. They start one by one,
 and DNS lists only those that have started. On a few cores, a hundred nodes that start together, or that keep calling
 missing peers, leave each other too little CPU to answer in time.
@@ -11,11 +13,14 @@ The writer's new TCP connections are counted in its own process, by Python's aud
 counters in /proc/net cover all processes together. The count includes the writer's syncs and DNS lookups by TCP.
 """
 
+import math
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from ipaddress import ip_address
 from pathlib import Path
+from statistics import median
 
 from bench import count_connects, servers
 from bench.common import add_run_options, argument_parser, machine, print_cells, print_table_head
@@ -23,6 +28,7 @@ from bench.load import BadReply
 from bench.measurement import Load, measure, medians
 from bench.workloads import redis
 from tests.support.dns_server import NO_DNSMASQ, Dnsmasq, find_dnsmasq
+from tests.support.load import Client
 from tests.support.nodes import RunningNode, wait_until
 from tests.support.ports import free_ports
 
@@ -60,6 +66,17 @@ def scaled_out(size: int, tally: Path) -> Iterator[servers.Cluster]:
         yield cluster
 
 
+def lag_ms(clients: Sequence[Client], key: str) -> float:
+    """Writes a new key with the first client, and returns the time until all clients can read it."""
+    time.sleep(0.05)  # A node that gets over 40 such writes a second sends them in batches.
+    if not clients[0].put(key, "v"):
+        raise BadReply("a write has failed")
+    start, missing = time.perf_counter(), clients
+    while missing := [client for client in missing if not client.get(key)]:
+        time.sleep(0.001)
+    return (time.perf_counter() - start) * 1000
+
+
 def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
     """Starts a cluster of `size` nodes, and returns the figures of its table row."""
     workload, load = redis.setex(), Load(clients=1)
@@ -71,6 +88,8 @@ def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
             connects_before = tally.stat().st_size
             results = [measure(cluster, workload, load, seconds) for _ in range(runs)]
             connects = tally.stat().st_size - connects_before
+            clients = [*map(Client, cluster.nodes)]
+            lags = [lag_ms(clients, f"lag{number}") for number in range(math.ceil(10 * runs * seconds))]
     figures = medians(results)
     return [
         f"{figures.per_second:,.0f}",
@@ -79,6 +98,7 @@ def measure_cluster(size: int, runs: int, seconds: float) -> list[str]:
         f"{figures.first_cpu_micros:,.0f}",
         f"{figures.cpu_micros:,.0f}",
         f"{connects / sum(result.operations for result in results):.3f}",
+        f"{median(lags):.1f}",
     ]
 
 
@@ -91,9 +111,8 @@ def main(arguments: list[str]) -> None:
         raise SystemExit(NO_DNSMASQ)
     print(machine())
     print("CPU and connections are per write. Connections are the writer's `socket.connect` audit events.")
-    print_table_head(
-        [], ["nodes", "writes/s", "median, ms", "p99, ms", "writer's CPU, µs", "all nodes' CPU, µs", "new connections"]
-    )
+    cpu = "writer's CPU, µs", "all nodes' CPU, µs"
+    print_table_head([], ["nodes", "writes/s", "median, ms", "p99, ms", *cpu, "new connections", "median lag, ms"])
     all_valid = True
     for size in options.nodes:
         try:

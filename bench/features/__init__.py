@@ -93,7 +93,7 @@ def measure_size(
         at = Servers(cluster, redis_server, memcached_server)
         if group.size_is_of_map:
             for service in at.nodes, at.redis:
-                service.prepare(redis.other_keys(size))
+                service.prepare(Workload("redis", iter([]), bool, setup=redis.filler(size)))
         return {
             (feature.name, interface): measure(sides, runs, seconds)
             for feature in group.features

@@ -142,6 +142,11 @@ BATCHES = [
         client=Call(lambda client, _: client.export_records(http.EXPORTED_PREFIX)),
         command=lambda _: ["export", f"--prefix={http.EXPORTED_PREFIX}"],
     ),
+    Feature(
+        "import",
+        http.import_records,
+        client=Call(lambda client, given: client.import_records(http.records(given.values), wait="all")),
+    ),
     Feature("read all flags", http.all_flags),
 ]
 

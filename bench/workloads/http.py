@@ -177,6 +177,16 @@ def export(size: int) -> Workload:
     return Workload("http", requests, http_reply((b"200",), size * 100), setup=stored(values))
 
 
+def records(values: Batch) -> bytes:
+    """Returns values as the lines of an export."""
+    return "".join(f"{json.dumps({'key': key, 'value': value.decode()})}\n" for key, value in values.items()).encode()
+
+
+def import_records(size: int) -> Workload:
+    bodies = (records({key: changed(batch[key]) for key in batch}) for batch in itertools.cycle(batches(size)))
+    return Workload("http", (_request("POST /import?wait=all", body) for body in bodies), _OK)
+
+
 def all_flags(size: int) -> Workload:
     requests = (_request("POST /ofrep/v1/evaluate/flags", b"{}") for _ in itertools.count())
     flags = {f"flags/feature-{number}": b"on" for number in range(size)}

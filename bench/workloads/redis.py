@@ -47,6 +47,16 @@ def stored(values: Batch) -> list[Exchange]:
     return [Exchange(_setex(batch), fixed_reply(OK * len(batch))) for batch in split(values, 1000)]
 
 
+def _filler_keys(count: int, at_once: int) -> Iterator[tuple[str, ...]]:
+    return itertools.batched((f"other:{number}" for number in range(count)), at_once, strict=False)
+
+
+def filler(count: int) -> list[Exchange]:
+    """Returns the setup that writes so many tiny values without a TTL, which is the quickest way to fill a map."""
+    commands = (("MSET", *(word for key in keys for word in (key, 1))) for keys in _filler_keys(count, 2000))
+    return [Exchange(encode(*command), fixed_reply(OK)) for command in commands]
+
+
 def _for_each_key(size: int, command: Callable[[str], Command], check: Check) -> Workload:
     values = items(size)
     return Workload("redis", itertools.cycle([encode(*command(key)) for key in values]), check, setup=stored(values))
@@ -156,28 +166,34 @@ def counter_pipeline(size: int) -> Workload:
     return Workload("redis", map(request, itertools.count()), fixed_reply(ONE * 2 * size))
 
 
-def delete_many(size: int, steps: int = 1) -> Workload:
-    """Returns `DEL` of so many keys. An operation has `steps` of these commands."""
-    values = items(count=size * steps) if size * steps > len(items()) else items()
-    requests = [encode("DEL", *batch) for batch in split(values, size)]
-    workload = Workload("redis", itertools.cycle(requests), fixed_reply(b":%d\r\n" % size), setup=stored(values))
-    return workload._replace(steps=steps, max_operations=len(requests) // steps)
+def delete_many(size: int) -> Workload:
+    workload = _for_each_batch(size, lambda batch: encode("DEL", *batch), fixed_reply(b":%d\r\n" % size))
+    return workload._replace(max_operations=len(batches(size)))
+
+
+def mass_delete(size: int, steps: int) -> Workload:
+    """Returns one operation of `steps` commands, each of which deletes `size` keys of `filler`."""
+    requests = [encode("DEL", *keys) for keys in _filler_keys(size * steps, size)]
+    check = fixed_reply(b":%d\r\n" % size)
+    return Workload(
+        "redis", itertools.cycle(requests), check, setup=filler(size * steps), steps=steps, max_operations=1
+    )
 
 
 # Collections, whose members have 36 hex digits and a score or value of 13 digits
 
 
-def random_members(count: int, seed: int = 1) -> list[tuple[str, int]]:
+def _random_members(count: int) -> list[tuple[str, int]]:
     """Returns members with scores in random order."""
-    rng = random.Random(seed)
+    rng = random.Random(1)
     return [(rng.randbytes(18).hex(), FIRST_SCORE + rng.randrange(10**9)) for _ in range(count)]
 
 
-def hset_command(key: str, pairs: Sequence[tuple[str, int]]) -> Command:
+def _hset_command(key: str, pairs: Sequence[tuple[str, int]]) -> Command:
     return "HSET", key, *itertools.chain(*pairs)
 
 
-def zadd_command(key: str, pairs: Sequence[tuple[str, int]]) -> Command:
+def _zadd_command(key: str, pairs: Sequence[tuple[str, int]]) -> Command:
     return "ZADD", key, *(word for member, score in pairs for word in (score, member))
 
 
@@ -188,7 +204,7 @@ def _sadd_command(key: str, pairs: Sequence[tuple[str, int]]) -> Command:
 def _for_each_member(
     fill: Callable[..., Command], size: int, request: Callable[[str], bytes], check: Check
 ) -> Workload:
-    pairs = random_members(size)
+    pairs = _random_members(size)
     setup = [Exchange(encode(*command), integer_reply) for command in (("DEL", "c"), fill("c", pairs))]
     return Workload("redis", (request(member) for member, _ in itertools.cycle(pairs)), check, setup=setup)
 
@@ -199,19 +215,19 @@ def _new_scores() -> Iterator[int]:
 
 
 def hget(size: int) -> Workload:
-    return _for_each_member(hset_command, size, lambda field: encode("HGET", "c", field), _bulk(13))
+    return _for_each_member(_hset_command, size, lambda field: encode("HGET", "c", field), _bulk(13))
 
 
 def hset(size: int) -> Workload:
     values = _new_scores()
     return _for_each_member(
-        hset_command, size, lambda field: encode("HSET", "c", field, next(values)), fixed_reply(ZERO)
+        _hset_command, size, lambda field: encode("HSET", "c", field, next(values)), fixed_reply(ZERO)
     )
 
 
 def hgetall(size: int) -> Workload:
-    reply = encode(*itertools.chain(*random_members(size)))
-    return _for_each_member(hset_command, size, lambda _: encode("HGETALL", "c"), reply_like(reply))
+    reply = encode(*itertools.chain(*_random_members(size)))
+    return _for_each_member(_hset_command, size, lambda _: encode("HGETALL", "c"), reply_like(reply))
 
 
 def hscan(size: int) -> Workload:
@@ -221,7 +237,7 @@ def hscan(size: int) -> Workload:
         lines = reply.split(b"\r\n", 4)
         return len(lines) == 5 and lines[4].count(b"\n") == 2 * int(lines[3][1:])
 
-    return _for_each_member(hset_command, size, lambda _: encode("HSCAN", "c", 0, "COUNT", 10), is_complete)
+    return _for_each_member(_hset_command, size, lambda _: encode("HSCAN", "c", 0, "COUNT", 10), is_complete)
 
 
 def sismember(size: int) -> Workload:
@@ -236,31 +252,22 @@ def srem_and_sadd(size: int) -> Workload:
 
 
 def zscore(size: int) -> Workload:
-    return _for_each_member(zadd_command, size, lambda member: encode("ZSCORE", "c", member), _bulk(13))
+    return _for_each_member(_zadd_command, size, lambda member: encode("ZSCORE", "c", member), _bulk(13))
 
 
 def zrange(size: int) -> Workload:
     check = reply_like(encode(*[bytes(36)] * 10))
-    return _for_each_member(zadd_command, size, lambda _: encode("ZRANGE", "c", 0, 9), check)
+    return _for_each_member(_zadd_command, size, lambda _: encode("ZRANGE", "c", 0, 9), check)
 
 
 def zadd(size: int) -> Workload:
     scores = _new_scores()
-    return _for_each_member(zadd_command, size, lambda name: encode("ZADD", "c", next(scores), name), fixed_reply(ZERO))
+    return _for_each_member(
+        _zadd_command, size, lambda name: encode("ZADD", "c", next(scores), name), fixed_reply(ZERO)
+    )
 
 
 # A few keys in a large map
-
-
-def other_keys(size: int) -> Workload:
-    """Returns only a setup, which fills the map with small values that no workload uses."""
-    commands = (
-        ("MSET", *(word for number in some for word in (f"other:{number}", 1)))
-        for some in itertools.batched(range(size), 5000, strict=False)
-    )
-    return Workload(
-        "redis", iter([]), fixed_reply(OK), setup=[Exchange(encode(*each), fixed_reply(OK)) for each in commands]
-    )
 
 
 def list_keys() -> Workload:

@@ -19,15 +19,11 @@ TINY_RUNS = {
     "atomic": ["--only=hot-key", *TINY],
     "compare": [str(ROOT), "--samples=1"],
     "scale": ["--nodes=2", *TINY],
-    "cpu": ["--nodes=2", "--rates", "0", "10", *TINY],
-    "replication-lag": ["--nodes=2", "--writes=2", "--rate=100", "--seconds=0.2"],
+    "cpu": ["--nodes=2", "--waits=0", "--rates", "0", "10", *TINY],
     "delays": ["--keys=2000", "export", "GET"],
     "bootstrap": ["--entries=1000", "--setex"],
-    "redis-import": ["--sessions=100", "--runs=1"],
     "memory": ["--max-entries=1000"],
-    "sessions": ["--counts", "0", "100"],
     "full-map": ["--mebibytes=1"],
-    "cache-hits": ["--reads=1000"],
     "kinds": [f"--beside={ROOT}", "--only=shifting", "--mebibytes=1", "--reads=800", "--settle-seconds=0"],
     "pictures": ["--folder={scratch}"],
 }
@@ -76,7 +72,7 @@ def test_each_subcommand_has_a_tiny_run():
 
 def pytest_generate_tests(metafunc):
     if "tried_subcommand" in metafunc.fixturenames:
-        metafunc.parametrize("tried_subcommand", TINY_RUNS if metafunc.config.getoption("--full") else ["sessions"])
+        metafunc.parametrize("tried_subcommand", TINY_RUNS if metafunc.config.getoption("--full") else ["cpu"])
 
 
 def test_subcommand_runs_at_a_tiny_size(tried_subcommand, tmp_path):
