@@ -45,7 +45,7 @@ def machine() -> str:
 
 def print_cells(*cells: object) -> None:
     """Prints one row of a Markdown table."""
-    print(f"| {' | '.join(map(str, cells))} |", flush=True)
+    print("|" + "".join(f" {cell} |" if cell != "" else " |" for cell in cells), flush=True)
 
 
 def print_table_head(text_columns: Sequence[str], number_columns: Sequence[str]) -> None:

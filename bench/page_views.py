@@ -12,14 +12,13 @@ rate.
 
 The relays share the cores with the servers. That can count against the sidecar, whose writes pass two relays at once.
 
-With the defaults, the benchmark takes about three minutes.
+A cell has the sidecar's latency, and in parentheses its ratio to that of Redis. All rows take about two minutes.
 """
 
 import argparse
-import itertools
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from statistics import median
 from typing import NamedTuple
@@ -68,7 +67,7 @@ def measure_latency(systems: Sequence[Callable[[], float]], site: Site, seconds:
 
 
 def print_latencies(options: argparse.Namespace) -> None:
-    """Prints a row for each view, size, site and round trip."""
+    """Prints a row for each view, with a column for each size and round trip."""
     with ExitStack() as stack:
         relays = stack.enter_context(Relays())
         redis = stack.enter_context(servers.redis())
@@ -77,21 +76,27 @@ def print_latencies(options: argparse.Namespace) -> None:
         bare = stack.enter_context(connected(redis_port))
         link = Link(relays, lambda: bare.ask("PING"))
         delays = [link.find_delay(round_trip) for round_trip in options.round_trips]
-        print_table_head(["view", "session", "site"], ["round trip", "sidecar", "Redis", "ratio"])
+        round_trips = [rounded(link.round_trip_ms(delay, pings=200)) for delay in delays]
+        columns = [f"{size:,} B, {round_trip} ms" for size in options.bytes for round_trip in round_trips]
+
+        def measure(name: str, size: int) -> Iterator[str]:
+            with cluster.demanding_acks(), ExitStack() as connections:
+                systems = []
+                for service, ports in (cluster, cluster.ports["redis"]), (redis, [redis_port] * PODS):
+                    service.prepare(workload := views.workload(name, size))
+                    systems.append(view_page := connections.enter_context(operations(ports, workload)))
+                    for _ in ports:  # A node's first command of a kind may import modules or open links.
+                        view_page()
+                for delay in delays:
+                    relays.set_delay(delay)
+                    own, other = measure_latency(systems, SITES[options.site], options.seconds)
+                    yield f"{rounded(own)} ms ({rounded(own / other)})"
+
+        print_table_head(["view"], columns)
         for name in options.views:
-            for size in options.bytes if VIEWS[name].has_session else [0]:
-                with cluster.demanding_acks(), ExitStack() as connections:
-                    systems = []
-                    for service, ports in (cluster, cluster.ports["redis"]), (redis, [redis_port] * PODS):
-                        service.prepare(workload := views.workload(name, size))
-                        systems.append(view_page := connections.enter_context(operations(ports, workload)))
-                        for _ in ports:  # A node's first command of a kind may import modules or open links.
-                            view_page()
-                    for site, delay in itertools.product(options.sites, delays):
-                        round_trip = link.round_trip_ms(delay, pings=50)
-                        own, other = measure_latency(systems, SITES[site], options.seconds)
-                        times = (f"{rounded(each)} ms" for each in (round_trip, own, other))
-                        print_cells(name, f"{size:,} B" if size else "none", site, *times, f"{own / other:.2f}")
+            sizes = options.bytes if VIEWS[name].has_session else options.bytes[:1]
+            cells = [cell for size in sizes for cell in measure(name, size)]
+            print_cells(name, *cells, *[""] * (len(columns) - len(cells)))
 
 
 def main(arguments: list[str]) -> None:
@@ -100,9 +105,9 @@ def main(arguments: list[str]) -> None:
         "--views", nargs="+", choices=VIEWS, default=[*VIEWS], metavar="VIEW", help=f"default {' '.join(VIEWS)}"
     )
     parser.add_argument("--bytes", type=int, nargs="+", default=[200, 50_000], help="session sizes; default 200 50000")
-    parser.add_argument("--sites", nargs="+", choices=SITES, default=[*SITES], help="default both")
+    parser.add_argument("--site", choices=SITES, default="quiet", help="default quiet")
     add_round_trips_option(parser, default=[0.2, 1])
-    parser.add_argument("--seconds", type=float, default=1, help="duration of a row; default 1")
+    parser.add_argument("--seconds", type=float, default=1.5, help="duration of a cell; default 1.5")
     options = parser.parse_args(arguments)
     if not all(10 <= size <= 100_000 for size in options.bytes):
         parser.error("each of --bytes must be from 10 to 100000")
