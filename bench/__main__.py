@@ -16,7 +16,7 @@ SUBCOMMANDS = {
     "page-views": "latency of page views and of single commands, beside one Redis server across a network",
     "rivals": "latency, failover and idle cost of three nodes, beside etcd and NATS KV",
     "atomic": "cost of atomic commands on a hot key, and beside a slow pod",
-    "compare": "CPU per operation, or of each Redis command, relative to another git revision or folder",
+    "compare": "CPU or time of operations, or CPU of each Redis command, relative to another git revision or folder",
     "scale": "latency, CPU, new connections and replication lag of a write, by the number of nodes",
     "cpu": "CPU of each pod by writes per second, number of pods and wait setting",
     "delays": "how long the most expensive requests block other clients",

@@ -17,7 +17,7 @@ TINY_RUNS = {
     "page-views": ["--views=express", "--round-trips=1", "--seconds=0.02"],
     "rivals": [f"--beside={ROOT}", "--samples=1"],
     "atomic": ["--only=hot-key", *TINY],
-    "compare": [str(ROOT), "--samples=1"],
+    "compare": [str(ROOT), "--samples=1", "--only=SET NX", "--only=django", "--only=renewal"],
     "scale": ["--nodes=2", *TINY],
     "cpu": ["--nodes=2", "--waits=0", "--rates", "0", "10", *TINY],
     "delays": ["--keys=2000", "export", "GET"],

@@ -296,7 +296,7 @@ def test_commands_load_no_modules_of_the_node(node: RunningNode) -> None:
     process = subprocess.run(command, env=environ, cwd=ROOT, capture_output=True, text=True, check=True)
     loaded = {name.split(".")[1] for name in process.stdout.split()[1:]}
     assert loaded == {"__main__", "cli", "client", "parsing"}
-    assert "gossip.cli.transfer" not in process.stdout.split()  # it would add a quarter to each command's time
+    assert "gossip.cli.transfer" not in process.stdout.split()  # it is slow to import
 
 
 def test_ctrl_c_kills_a_waiting_command_without_a_traceback() -> None:

@@ -10,7 +10,7 @@ from gossip.store.store import Store
 from gossip.sync.peers.peer_stats import PeerStatsTable
 
 _SECONDS_PER_ENTRY = 60e-6
-"""The slower case in docs/operate/performance.md#copying-the-map, because sessions and cached values have TTLs."""
+"""From docs/operate/performance.md#copying-the-map. Values with TTLs are the slower case, and sessions have them."""
 _SECONDS_PER_BYTE = 25e-9
 _REPLACEMENT_SECONDS = 60
 """How long a peer's replacement may take to start. Two healthy pods must get no warning when one is drained."""
