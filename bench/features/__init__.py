@@ -12,6 +12,7 @@ All rows take about three minutes. Unknown options are passed to the nodes, such
 """
 
 import shutil
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
@@ -25,8 +26,10 @@ from bench.features.cases import GROUPS, Feature, Group
 from bench.load import Workload
 from bench.measurement import Cost, take_turn
 from bench.workloads import redis
+from gossip.client import Client
 
 NODES = 3
+INDEX_SECONDS = 1
 
 
 class Servers(NamedTuple):
@@ -94,6 +97,9 @@ def measure_size(
         if group.size_is_of_map:
             for service in at.nodes, at.redis:
                 service.prepare(Workload("redis", iter([]), bool, setup=redis.filler(size)))
+            with Client(cluster.nodes[0].url) as client:
+                next(client.keys())  # The first listing starts a thread that builds the sorted index.
+            time.sleep(INDEX_SECONDS)
         return {
             (feature.name, interface): measure(sides, runs, seconds)
             for feature in group.features
