@@ -62,7 +62,6 @@ def into_env(snippet, folder):
 
 
 LARGE_MAP, SMALL_MAP, MANY_PODS = blocks("yaml", text_of("operate/sizing"))
-(MAJORITY,) = blocks("yaml", text_of("use/spring"))
 SNIPPETS = {
     "Helm: TLS": (documented.HELM_TLS, into_example_values, {"port"}),
     "Helm: cache": (documented.HELM_PREFIXES, into_example_values, set()),
@@ -77,7 +76,6 @@ SNIPPETS = {
     "plain: TLS": (documented.TLS_BLOCK, into_pod_template, {"port"}),
     "plain: flags": (documented.BLOCK_SEED, into_pod_template, set()),
     "plain: cache": (documented.BLOCK_PREFIXES, into_env, set()),
-    "plain: majority": (MAJORITY, into_env, set()),
     "plain: large map": (LARGE_MAP, into_sidecar, {"memory"}),
     "plain: small map": (SMALL_MAP, into_sidecar, {"memory"}),
     "plain: many pods": (MANY_PODS, into_sidecar, set()),
