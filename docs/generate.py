@@ -16,13 +16,16 @@ from gossip.config.settings import POD_DEFAULTS, SETTINGS, TOPICS, load_settings
 from gossip.config.shared_settings import SHARED_SETTINGS
 from gossip.frontends.http.openapi import document
 from gossip.frontends.http.routes import CLIENT_ROUTES
+from gossip.frontends.memcached.arguments import Command
+from gossip.frontends.memcached.commands import COMMANDS as MEMCACHED_COMMANDS
 from gossip.frontends.redis.command_table import COMMANDS, RUNS_SCRIPT
 from gossip.frontends.redis.commands.unsupported import DEBUGGING_ALTERNATIVES, NEWER_THAN_REDIS_7, UNSUPPORTED
 from gossip.keyspace.effect import ATOMIC, INCREMENT
-from gossip.keyspace.keyspace import MAX_SHORT_WRITES
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, has_ttl, is_present
 from gossip.keyspace.needed_acks import AWAITED_KINDS
 from gossip.node import open_node
 from gossip.observability.near_limit import Limit
+from gossip.store.entries.entry import Condition
 from gossip.store.keys.sessions import SESSION_KEYS
 from gossip.store.write_kind import WriteKind
 
@@ -134,6 +137,22 @@ def awaited_writes() -> Table:
     return table
 
 
+def refusals() -> Table:
+    """Returns the commands that the local replica may refuse, by what refuses them."""
+    names: dict[Condition, list[str]] = defaultdict(list)
+    for name, spec in COMMANDS.items():
+        if spec.refused_if and (condition := spec.refused_if([b"key", b"1", b"NX"])):
+            names[condition].append(name.decode() + ("" if spec.refused_if([b"key", b"1"]) else " NX"))
+    add_mode = Command(b"ms", options={b"M": b"E"})
+    adds = {name: spec.only_creates for name, spec in MEMCACHED_COMMANDS.items() if spec.only_creates(add_mode)}
+    memcached = [name.decode() + ("" if creates(Command(name)) else " ME") for name, creates in adds.items()]
+    return [
+        ("refused by", "Redis", "memcached, without `noreply`", "HTTP"),
+        ("a value", _as_code(names[is_present]), _as_code(memcached), "`If-None-Match: *`"),
+        ("a TTL", _as_code(names[has_ttl]), "", ""),
+    ]
+
+
 def refused_commands() -> Table:
     """Returns the unsupported commands by their error."""
     groups: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -158,6 +177,7 @@ def tables() -> dict[str, Table]:
         "shared settings": [("setting", "if two nodes differ"), *SHARED_SETTINGS.items()],
         "session keys": [("sessions of", "the key"), *((row.frameworks, row.rule) for row in SESSION_KEYS)],
         "awaited writes": awaited_writes(),
+        "refusals": refusals(),
         "routes": routes(),
         "metrics": metrics(),
         "Redis commands": redis_commands(),

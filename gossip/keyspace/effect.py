@@ -5,6 +5,7 @@ from enum import IntEnum, auto
 from typing import NamedTuple
 
 from gossip.clock import UnixMicros
+from gossip.store.entries.entry import Condition
 
 
 class Effect(IntEnum):
@@ -61,6 +62,12 @@ class Traits(NamedTuple):
     """Memory that the command holds until it is answered, beyond its own arguments: the commands of a transaction."""
     new_expiries: Mapping[bytes, UnixMicros] | None = None
     """The expiry that the command gives each key, if it writes nothing else, and no option can refuse an extension."""
+    refused_if: Condition | None = None
+    """If this holds for the entry of any key, the command writes nothing, and its reply says only that, as with SET NX.
+
+    A command that would just have nothing to do, as SADD or SET XX, has none: if a lagging replica were wrong about
+    that, a write would be lost in silence.
+    """
 
 
 PLAIN, SCRIPT, SHOWS_VERSION = Traits(), Traits(is_script=True), Traits(shows_version=True)

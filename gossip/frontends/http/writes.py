@@ -21,7 +21,7 @@ from gossip.keyspace.attributes import Attributes, make_attributes
 from gossip.keyspace.effect import CONDITIONAL, PLAIN, Effect, Traits
 from gossip.keyspace.executor import Client, NotBootstrapped
 from gossip.keyspace.keys import InvalidKey
-from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace
+from gossip.keyspace.keyspace import MAX_SHORT_WRITES, Keyspace, is_absent, is_present
 from gossip.keyspace.pending import NO_ACKS_NEEDED, Pending
 from gossip.net.http import reasons
 from gossip.net.http.request import BodyLimit
@@ -153,6 +153,7 @@ class Write:
         """
         self._services = services
         self._executor, self._effect = services.executor, CONDITIONAL if condition else effect
+        self._only_creates = condition is is_absent
         self.waits = WAIT.name in parameters
         """Whether the response waits for acks."""
         if self.waits:
@@ -189,6 +190,8 @@ class Write:
         """Does the part of `run` before the wait, and returns the rest. A caller can drop a large body in between."""
         if not keys:  # a bulk write, which must be replicated while it runs
             self._executor.await_access(self._effect, is_slow=True)
+        if self._only_creates:
+            traits = traits._replace(refused_if=is_present)
         outcome = self._executor.run(command, keys, self._effect, len(keys) > MAX_SHORT_WRITES, traits)
         if isinstance(outcome, Pending):
             return partial(self._finish_job, outcome.then(respond), after_plain_wait)
@@ -209,11 +212,11 @@ class Write:
 
     def _with_acks(self, response: Response, acks: Acks) -> Response:
         """Returns a write's response with the number of acks in a header, and with status 202 if they are too few."""
-        is_absent = response.status == ABSENT.status
-        if is_absent and acks.is_enough:
+        was_absent = response.status == ABSENT.status
+        if was_absent and acks.is_enough:
             return response
-        if is_absent and self._executor.fails_without_acks:
+        if was_absent and self._executor.fails_without_acks:
             return report_refusal(self._services, Unconfirmed()).response
-        status = response.status if acks.is_enough or is_absent else 202
+        status = response.status if acks.is_enough or was_absent else 202
         headers = (*response.headers, ("Gossip-Confirmed", str(acks.peers)))
         return Response(status, response.body, response.content_type, headers)

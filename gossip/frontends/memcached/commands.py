@@ -124,6 +124,8 @@ class CommandSpec(NamedTuple):
     """Whether the command is a flush, which waits for acks from all peers even with MEMCACHED_WAIT=0."""
     overwrites: Predicate = _never
     """Whether the command writes unconditionally. If its value is too large, the outdated old value is deleted."""
+    only_creates: Predicate = _never
+    """Whether the command is refused if its key has a value, as `add` is."""
     refine_effect: Callable[[Items, Command], Effect] | None = None
     """Returns the effect of a meta command, which depends on its flags and may depend on the key's value."""
     is_slow: Predicate = _never
@@ -175,7 +177,7 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"gat": CommandSpec(arguments.read_and_touch, read, IN_PLACE),
     b"gats": CommandSpec(arguments.read_and_touch, read, IN_PLACE),
     b"set": _store(write)._replace(overwrites=_always, effect=OVERWRITE),
-    b"add": _store_if(partial(write, condition=is_absent)),
+    b"add": _store_if(partial(write, condition=is_absent))._replace(only_creates=_always),
     b"replace": _store_if(partial(write, condition=is_present)),
     b"append": _store_if(partial(extend, at_end=True)),
     b"prepend": _store_if(partial(extend, at_end=False)),
@@ -193,7 +195,12 @@ COMMANDS: dict[bytes, CommandSpec] = {
     b"quit": CommandSpec(arguments.other, _constant_reply(), effect=NONE, closes_connection=True),
     b"mg": CommandSpec(arguments.meta, meta.get, refine_effect=meta.effect_of_get),
     b"ms": CommandSpec(
-        arguments.meta, meta.change, length_index=2, overwrites=meta.overwrites, refine_effect=meta.effect_of_set
+        arguments.meta,
+        meta.change,
+        length_index=2,
+        overwrites=meta.overwrites,
+        only_creates=meta.only_creates,
+        refine_effect=meta.effect_of_set,
     ),
     b"md": CommandSpec(arguments.meta, meta.change, refine_effect=meta.effect_of_delete),
     b"ma": CommandSpec(arguments.meta, meta.change, refine_effect=meta.effect_of_arithmetic),

@@ -32,7 +32,7 @@ from gossip.frontends.memcached.items import MAX_UNSTREAMED_BYTES, TOO_LARGE, It
 from gossip.frontends.memcached.parser import Line, MemcachedParser, ParsedCommand, match_get, match_set
 from gossip.keyspace.effect import IN_PLACE, OVERWRITE, READ, Effect, Traits
 from gossip.keyspace.executor import NotBootstrapped
-from gossip.keyspace.keyspace import Keyspace
+from gossip.keyspace.keyspace import Keyspace, is_present
 from gossip.keyspace.pending import Pending
 from gossip.net.blocking import about_to_block
 from gossip.net.limits import COALESCE_BYTES
@@ -118,6 +118,8 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
         if effect is IN_PLACE:
             expiry = self._items.expires_at(command.numeric_options.get(b"T", command.exptime))
             traits = traits._replace(new_expiries=dict.fromkeys(command.keys, expiry))
+        elif self._call.has_reply and spec.only_creates(command):  # with `noreply`, a wrong refusal would be silent
+            traits = traits._replace(refused_if=is_present)
         return self._executor.run(run, command.keys, effect, spec.is_slow(command), traits)
 
     def _acquire_memory(self, spec: CommandSpec, command: Command) -> None:

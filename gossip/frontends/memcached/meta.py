@@ -53,6 +53,11 @@ def overwrites(command: Command) -> bool:
     return command.options.get(b"M", b"S") == b"S" and b"C" not in command.options
 
 
+def only_creates(command: Command) -> bool:
+    """Whether a meta set command (`ms`) is in add mode, and so is refused if its key has a value."""
+    return command.options.get(b"M") == b"E"
+
+
 def effect_of_set(_: Items, command: Command) -> Effect:
     """Returns the effect of meta set (`ms`), which may act as `add`, `replace`, `append`, `prepend` or `cas`."""
     return OVERWRITE if overwrites(command) else CONDITIONAL

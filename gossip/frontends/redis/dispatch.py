@@ -64,7 +64,11 @@ class CommandRunner:
             assert command.run
             return command.run(database, *args)
         keys = database.keys(names)
-        traits = Traits(new_expiries=dict.fromkeys(keys, expiry)) if expiry else PLAIN
+        traits = PLAIN
+        if expiry:
+            traits = Traits(new_expiries=dict.fromkeys(keys, expiry))
+        elif refused_if := command.refused_if and command.refused_if(args):
+            traits = Traits(refused_if=refused_if)
         return executor.run(partial(self._call_on, command, args), keys, effect, is_slow, traits)
 
     def acquire_memory(self, command: CommandSpec, args: Args, is_slow: bool) -> None:

@@ -40,7 +40,7 @@ def no_blind_deletes(patch):
 
 @fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
 def rewrite_is_a_write(patch):
-    patch(ReplicaKeyspace, "_has_acked_writes", lambda _: False)
+    patch(ReplicaKeyspace, "has_acked_writes", lambda _: False)
 
 
 @fault(scripts.stolen_session_is_changed_on_two_other_sides, check="undone delete")
@@ -91,7 +91,7 @@ def any_key_is_a_session(patch):
 def each_rewrite_is_a_renewal(patch):
     rewrite_reserves_nothing(patch)
     any_key_is_a_session(patch)
-    patch(ReplicaKeyspace, "_has_acked_writes", lambda _: True)
+    patch(ReplicaKeyspace, "has_acked_writes", lambda _: True)
 
 
 @fault(scripts.delete_before_the_value_arrives, check="undone delete")

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 
 from gossip.clock import MICROS
 from gossip.frontends.http.formats.encoding import etag
+from gossip.keyspace.keyspace import is_absent
 from gossip.net.http.response import HttpError, Response, text_response
 from gossip.store.entries.entry import Condition, Entry
 
@@ -33,11 +34,13 @@ def has_condition(headers: Mapping[bytes, bytes]) -> bool:
 
 def write_condition(headers: Mapping[bytes, bytes]) -> Condition | None:
     """Returns a predicate for the key's current entry from a write's `If-…` headers; None if the write is
-    unconditional.
+    unconditional. For `If-None-Match: *`, the predicate is `is_absent`.
     """
     if not has_condition(headers):
         return None
     is_expected, none_match = _expectation(headers), headers.get(b"if-none-match", b"")
+    if b"*" in _tags(none_match) and b"if-match" not in headers:  # If-Unmodified-Since holds for each absent key
+        return is_absent
     return lambda entry: is_expected(entry) and not (entry and matches_etag(etag(entry), none_match))
 
 
@@ -86,9 +89,13 @@ def matches_etag(etag: str, none_match: bytes) -> bool:
 
 
 def _includes(header: bytes, etag: str) -> bool:
-    # Quotes don't count: shells remove those of an ETag, and people put some around `*`.
-    tags = [tag.strip().strip(b"\"'") for tag in header.split(b",")]
+    tags = _tags(header)
     return b"*" in tags or etag.strip('"').encode() in tags
+
+
+def _tags(header: bytes) -> list[bytes]:
+    # Quotes don't count: shells remove those of an ETag, and people put some around `*`.
+    return [tag.strip().strip(b"\"'") for tag in header.split(b",")]
 
 
 def _parse_date(text: bytes) -> int | None:

@@ -46,7 +46,9 @@ from gossip.keyspace.effect import (
     READ_WRITE,
     Effect,
 )
+from gossip.keyspace.keyspace import has_ttl, is_present
 from gossip.store.entries.collection import encoded_bytes
+from gossip.store.entries.entry import Condition
 from gossip.store.entries.sorted_set import MAX_SCORE_BYTES
 from gossip.store.entries.work import Work
 
@@ -109,7 +111,7 @@ def _expire(unit: bytes) -> CommandSpec:
         return expiry.new_expiry(database, args[1], unit) if allows_extension else 0
 
     row = _write(partial(expiry.expire, unit=unit), 2, ANY_NUMBER)
-    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry, renewal_reply=1)
+    return row._replace(fields=_NO_FIELDS, new_expiry=new_expiry, renewal_reply=1, refused_if=_refusal_of_expire)
 
 
 def _overwrite(run: Handler, min_args: int, max_args: int, value_index: int) -> CommandSpec:
@@ -121,6 +123,11 @@ def _overwrite(run: Handler, min_args: int, max_args: int, value_index: int) -> 
 def _conditional(run: Handler, min_args: int, max_args: int, sizes: Sizes, names: slice = FIRST_ARG) -> CommandSpec:
     """Returns the row of a command such as SETNX, whose write depends on the existing value."""
     return _write(run, min_args, max_args, sizes, names)._replace(effect=having(CONDITIONAL))
+
+
+def _if_absent(row: CommandSpec) -> CommandSpec:
+    """Marks a command such as SETNX, which is refused if one of its keys has a value."""
+    return row._replace(refused_if=lambda _: is_present)
 
 
 def _atomic(
@@ -195,6 +202,17 @@ def _effect_of_set(args: Args) -> Effect:
     if not options.isdisjoint(strings.COMPARISONS):
         return ATOMIC
     return OVERWRITE if options.isdisjoint(_OPTIONS_THAT_READ) else CONDITIONAL
+
+
+def _refusal_of_set(args: Args) -> Condition | None:
+    """A value refuses SET with NX. With GET, the reply says more than that. After a comparison, `NX` is a value."""
+    options = {*map(bytes.upper, args[2:])}
+    return is_present if options & strings.SET_CONDITIONS == {b"NX"} and b"GET" not in options else None
+
+
+def _refusal_of_expire(args: Args) -> Condition | None:
+    """A TTL refuses EXPIRE and its variants with NX."""
+    return has_ttl if b"NX" in map(bytes.upper, args[2:]) else None
 
 
 def _effect_of_expire(args: Args) -> Effect:
@@ -302,12 +320,14 @@ KEY_COMMANDS: dict[bytes, CommandSpec] = {
     ),
     b"GETDEL": _whole_values(_atomic(strings.getdel, 1, 1)),
     b"DELEX": _write(strings.delex, 1, ANY_NUMBER)._replace(effect=lambda args: ATOMIC if args[1:] else CHECKED),
-    b"SET": _overwrite(strings.set_, 2, ANY_NUMBER, value_index=1)._replace(effect=_effect_of_set),
+    b"SET": _overwrite(strings.set_, 2, ANY_NUMBER, value_index=1)._replace(
+        effect=_effect_of_set, refused_if=_refusal_of_set
+    ),
     b"SETEX": _overwrite(strings.setex, 3, 3, value_index=2),
     b"PSETEX": _overwrite(partial(strings.setex, unit=b"PX", command="psetex"), 3, 3, value_index=2),
     b"MSET": _write(strings.mset, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG)._replace(effect=having(OVERWRITE)),
-    b"MSETNX": _conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG),
-    b"SETNX": _conditional(strings.setnx, 2, 2, _argument(1)),
+    b"MSETNX": _if_absent(_conditional(strings.msetnx, 2, ANY_NUMBER, _pairs, EVERY_OTHER_ARG)),
+    b"SETNX": _if_absent(_conditional(strings.setnx, 2, 2, _argument(1))),
     b"GETSET": _whole_values(_conditional(strings.getset, 2, 2, _argument(1))),
     b"APPEND": _conditional(strings.append, 2, 2, _appended),
     b"SETRANGE": _atomic(strings.setrange, 3, 3, _overwritten_range),

@@ -12,6 +12,7 @@ from gossip.keyspace.draft_keyspace import DraftKeyspace
 from gossip.keyspace.effect import NONE, Effect
 from gossip.keyspace.keyspace import MAX_SHORT_READS, MAX_SHORT_WRITES
 from gossip.net.blocking import may_block
+from gossip.store.entries.entry import Condition
 from gossip.store.entries.work import MAX_SHORT_WORK, Work, is_slow_work
 
 type Args = Sequence[bytes]
@@ -87,6 +88,8 @@ class CommandSpec(NamedTuple):
     """Tells from the arguments the expiry for `Traits.new_expiries`; 0 if the command does more than to set one."""
     renewal_reply: int = 0
     """The reply if the command is a renewal; 0 if that depends on the value."""
+    refused_if: Callable[[Args], Condition | None] | None = None
+    """Tells from the arguments the condition for `Traits.refused_if`, if the command has one."""
     value_index: int = 0
     """The position among the arguments of the value that a command such as SETEX stores; 0 for other commands."""
     writes: bool = False

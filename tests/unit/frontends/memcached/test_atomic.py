@@ -28,9 +28,9 @@ def node_whose_commits_get_lost() -> Api:
 @pytest.mark.parametrize(
     "command",
     [
-        *(f"{name} a 0 0 1|x" for name in ("add", "replace", "append", "prepend")),
-        *("cas a 0 0 1 7|x", "add b 0 0 1 noreply|x"),
-        *(f"ms a 1 {flag}|x" for flag in ("ME", "MR", "MA", "MP q", "C7")),
+        *(f"{name} a 0 0 1|x" for name in ("replace", "append", "prepend")),
+        *("cas a 0 0 1 7|x", "add b 0 0 1|x", "add b 0 0 1 noreply|x", "add a 0 0 1 noreply|x", "ms b 1 ME|x"),
+        *(f"ms a 1 {flag}|x" for flag in ("MR", "MA", "MP q", "C7")),
         *("md a C7", "md a I", "ma a C7", "ma b N0", "mg b N30", "mg stale v", "mg a R90", "mg a T5 R30"),
         *("incr a 1", "decr a 1", "delete a", "md a", "ma a N0"),
     ],
