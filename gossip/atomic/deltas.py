@@ -73,11 +73,12 @@ def _rebuild(store: Store, items: Sequence[EntryDelta], room: int) -> Entries:
             stored = store.get_stored(key)
             if stored is None or stored.value is None:
                 raise BadDelta("its base has gone")
-            if write_of(stored) == base:
-                value = apply_delta(stored.value, delta, room)
-            # A sync may have been faster than the commit, and a link repeats a push after a reconnect.
-            elif write_of(stored) == write_of(entry) and len(stored.value) <= room and is_result(stored.value, delta):
+            # This node has the value if only its TTL has changed, a sync was faster, or a link repeats the push.
+            has_write = write_of(stored) == write_of(entry) and len(stored.value) <= room
+            if has_write and is_result(len(stored.value), store.table.checksum_of(key, stored), delta):
                 value = stored.value
+            elif write_of(stored) == base:
+                value = apply_delta(stored.value, delta, room)
             else:
                 raise BadDelta("its base was overwritten")
             entry, room = entry._replace(value=value), room - len(value)

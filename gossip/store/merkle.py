@@ -11,6 +11,7 @@ Invariants:
 
 import struct
 from collections.abc import Iterable, Mapping
+from functools import cached_property
 from hashlib import blake2b
 from mmap import mmap
 from zlib import crc32
@@ -30,11 +31,12 @@ SUBTREES = FIRST_LEAF + LEAVES
 _FEW_CHANGES = 50
 """Above this number of changed Merkle subtrees, XORing their changes level by level beats walking each to the root."""
 
+MIN_HASHED_WRITE_BYTES = 64 * 1024
+"""Size of a value from which its hash is worth keeping as a `HashedWrite`. Hashing it again would take over 0.1 ms."""
+
 _TOMBSTONE = 0xFFFF_FFFF
 """The value length that stands for a tombstone in the hashed form of an entry."""
 _ENTRY_HEAD = struct.Struct(">QQII")
-_JOINED_VALUE_BYTES = 64 * 1024
-"""A value of up to this many bytes is joined with the rest of its entry for hashing, which is faster but copies it."""
 _EMPTY_HASH = blake2b(digest_size=8)
 
 
@@ -69,14 +71,43 @@ def leaf_indexes(subtree: int) -> range:
 def fingerprint(key: bytes, entry: Entry) -> int:
     """Returns the 64-bit hash of a key together with all fields of its entry."""
     stamp, origin, value, attributes = entry
+    if value and len(value) >= MIN_HASHED_WRITE_BYTES:
+        return HashedWrite(key, entry).fingerprint(attributes)
     head = _ENTRY_HEAD.pack(stamp, origin, len(key), _TOMBSTONE if value is None else len(value))
     hashed = _EMPTY_HASH.copy()  # copying a hash object is a fifth faster than creating one
-    if value and len(value) > _JOINED_VALUE_BYTES:
-        for part in (head, key, value, attributes):
-            hashed.update(part)
-    else:
-        hashed.update(b"".join((head, key, value or b"", attributes)))
+    hashed.update(b"".join((head, key, value or b"", attributes)))
     return int.from_bytes(hashed.digest(), "big")
+
+
+class HashedWrite:
+    """The hashes of a key's large value, which are kept so that a renewal need not read the value again.
+
+    The attributes come last in a fingerprint, so the hash's state after the value is good for any attributes.
+    """
+
+    def __init__(self, key: bytes, entry: Entry) -> None:
+        stamp, origin, value, _ = entry
+        assert value is not None
+        self._stamp, self._origin, self._value = stamp, origin, value
+        self._hashed = _EMPTY_HASH.copy()
+        for part in (_ENTRY_HEAD.pack(stamp, origin, len(key), len(value)), key, value):
+            self._hashed.update(part)
+
+    def covers(self, entry: Entry) -> bool:
+        """Whether an entry of the same key is the hashed entry, or a copy of it with other attributes."""
+        # A renewal shares the value's object. With `==`, this hash could keep a second copy of the value in memory.
+        return entry.value is self._value and entry.stamp == self._stamp and entry.origin == self._origin
+
+    @cached_property
+    def checksum(self) -> int:
+        """The CRC-32 of the value."""
+        return crc32(self._value)
+
+    def fingerprint(self, attributes: bytes) -> int:
+        """Returns the fingerprint of the hashed entry with these attributes. Thread-safe."""
+        hashed = self._hashed.copy()
+        hashed.update(attributes)
+        return int.from_bytes(hashed.digest(), "big")
 
 
 class MerkleTree:

@@ -34,7 +34,9 @@ from gossip.store.merkle import (
     FIRST_LEAF,
     LEAF_SHIFT,
     LEAVES,
+    MIN_HASHED_WRITE_BYTES,
     ROOT,
+    HashedWrite,
     MerkleTree,
     fingerprint,
     leaf_indexes,
@@ -69,9 +71,6 @@ MAX_DIRTY_BYTES = 4 * 1024 * 1024
 A value that is rewritten doesn't count at its own write. A large collection would otherwise be hashed at each change,
 with the lock held. Writes to other keys can still cause its hashing.
 """
-
-MIN_REMEMBERED_BYTES = 64 * 1024
-"""Size of a value from which its entry's fingerprint is remembered. Hashing it again would take over 0.1 ms."""
 
 _LEAVES_PER_BRANCH = LEAVES // FANOUT
 """Number of leaves below each child of the Merkle tree's root."""
@@ -179,8 +178,8 @@ class Table:
         self._dirty_bytes = 0
         """The most bytes that hashing the dirty keys reads, counting only keys whose old or new entry has at least
         `LARGE_VALUE_BYTES`. Both entries count, because the old one is hashed out of the tree."""
-        self._large_fingerprints: dict[bytes, tuple[Entry, int]] = {}
-        """The hashed entry and its fingerprint by key, for values of at least `MIN_REMEMBERED_BYTES`."""
+        self._hashed_writes: dict[bytes, HashedWrite] = {}
+        """The hash of each value of at least `MIN_HASHED_WRITE_BYTES` that the Merkle tree includes, by key."""
 
     def set_hooks(self, hooks: Hooks) -> None:
         """Lets features take part in the table, its merges and its diffs. Call this while the table is empty."""
@@ -392,14 +391,18 @@ class Table:
 
     def fingerprint_of(self, key: bytes, entry: Entry) -> int:
         """Returns an entry's fingerprint, without hashing a large value of the Merkle tree again. Needs no lock."""
-        known = self._large_fingerprints.get(key)
-        # A large entry is never packed, so it keeps its identity, and `==` would compare its value.
-        return known[1] if known and known[0] is entry else fingerprint(key, entry)
+        known = self._hashed_writes.get(key)
+        return known.fingerprint(entry.attributes) if known and known.covers(entry) else fingerprint(key, entry)
+
+    def checksum_of(self, key: bytes, entry: Entry) -> int:
+        """Returns the CRC-32 of an entry's value, which is kept for a large value of the Merkle tree. Needs no lock."""
+        known = self._hashed_writes.get(key)
+        return known.checksum if known and known.covers(entry) else crc32(entry.value or b"")
 
     def hash_dirty_keys(self) -> None:
         """Hashes the changed keys into the leaves of the Merkle tree, and packs their entries."""
         deltas: dict[int, int] = {}
-        large = self._large_fingerprints
+        large = self._hashed_writes
         for key, hashed_entry in self._dirty.items():
             index = crc32(key) >> LEAF_SHIFT
             leaf, subtree = self._leaves[index] or {}, FIRST_LEAF + index
@@ -414,11 +417,13 @@ class Table:
                 delta = deltas.get(subtree, 0)
                 if hashed_entry is not None:
                     delta ^= self.fingerprint_of(key, hashed_entry)
-            large.pop(key, None)
+            known = large.pop(key, None)
             if isinstance(entry := leaf.get(key), Entry):  # true unless the key is gone, as a dirty key is not packed
-                delta ^= (hashed := fingerprint(key, entry))
-                if entry.value and len(entry.value) >= MIN_REMEMBERED_BYTES:
-                    large[key] = entry, hashed
+                if entry.value and len(entry.value) >= MIN_HASHED_WRITE_BYTES:
+                    large[key] = known if known and known.covers(entry) else HashedWrite(key, entry)
+                    delta ^= large[key].fingerprint(entry.attributes)
+                else:
+                    delta ^= fingerprint(key, entry)
                 leaf[key] = _pack(entry)
             deltas[subtree] = delta
         self.merkle_tree.toggle(deltas)

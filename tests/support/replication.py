@@ -50,7 +50,7 @@ class Cluster:
         self._client = PeerClient(self.peers, None, self.faults, self.metrics, self.clock)
         protocol = make_protocol(self.store, budget=budget)
         self.renewals = Renewals(self.clock, wake=lambda: None)
-        self.group_commit = GroupCommit(self.store.outbox, self.renewals, protocol, self._client, self, fanout)
+        self.group_commit = GroupCommit(self.store.table, self.renewals, protocol, self._client, self, fanout)
         broadcaster = Broadcaster(protocol, self.peers, fanout, random.Random(1))
         self.pusher = Pusher(self.store, self.broker.bridge, broadcaster, self._client, self, self.group_commit)
         if fanout:

@@ -17,6 +17,7 @@ from dataclasses import replace
 
 from gossip.clock import MonotonicSeconds
 from gossip.store.entries.entry import write_of
+from gossip.store.table import Table
 from gossip.sync.push.acks import PendingWrite
 from gossip.sync.push.wait_setting import ALL
 from gossip.sync.wire import codec
@@ -158,12 +159,13 @@ class Renewals:
         return taken
 
 
-def as_deltas(pushes: list[Message]) -> Message:
+def as_deltas(pushes: list[Message], table: Table) -> Message:
     """Returns one push in place of those of a batch with long values, for the peers that have these values."""
     items, rebuilt_bytes = [], 0
     for key, entry in (item for push in pushes for item in push.entries):
         if entry.value:
-            items.append(EntryDelta(key, entry._replace(value=b""), write_of(entry), unchanged_delta(entry.value)))
+            delta = unchanged_delta(len(entry.value), table.checksum_of(key, entry))
+            items.append(EntryDelta(key, entry._replace(value=b""), write_of(entry), delta))
             rebuilt_bytes += len(entry.value)
         else:
             items.append(EntryDelta(key, entry))

@@ -83,7 +83,7 @@ class Replicator(Daemon):
         self.wake = partial(wake_soon, links.wake)
         """Makes the replicator thread take its next step soon."""
         self.renewals = Renewals(client.now, self.wake)
-        self._group_commit = GroupCommit(store.outbox, self.renewals, protocol, client, links, fanout)
+        self._group_commit = GroupCommit(store.table, self.renewals, protocol, client, links, fanout)
         broadcaster = Broadcaster(protocol, client.peers, fanout, rng)
         self._pusher = Pusher(store, bridge, broadcaster, client, links, self._group_commit)
         self.in_bulk_load = self._pusher.in_bulk_load

@@ -68,9 +68,9 @@ def make_delta(base: bytes, value: bytes) -> bytes | None:
     return b"".join((_HEAD.pack(len(value), crc32(value)), *chunks))
 
 
-def unchanged_delta(value: bytes) -> bytes:
-    """Returns the delta that gives `value` from itself, without comparing any bytes."""
-    return _HEAD.pack(len(value), crc32(value)) + _STEP.pack(0, 0, len(value))
+def unchanged_delta(length: int, checksum: int) -> bytes:
+    """Returns the delta that gives a value with this length and CRC-32 from itself."""
+    return _HEAD.pack(length, checksum) + _STEP.pack(0, 0, length)
 
 
 def apply_delta(base: bytes, delta: bytes, max_bytes: int) -> bytes:
@@ -91,16 +91,16 @@ def apply_delta(base: bytes, delta: bytes, max_bytes: int) -> bytes:
         raise BadDelta("it is cut off") from None
     if length > max_bytes or length != sum(map(len, chunks)):
         raise BadDelta("its result is too long, or has the wrong length")
-    is_unchanged = len(chunks) == 2 and len(chunks[1]) == length == len(base)  # as after a TTL change; saves a copy
+    is_unchanged = len(chunks) == 2 and len(chunks[1]) == length == len(base)  # saves a copy
     value = base if is_unchanged else join_next_version(chunks)
-    if not is_result(value, delta):
+    if not is_result(length, crc32(value), delta):
         raise BadDelta("its result has the wrong checksum")
     return value
 
 
-def is_result(value: bytes, delta: bytes) -> bool:
-    """Whether a value has the length and the checksum that a delta states for its result."""
-    return delta.startswith(_HEAD.pack(len(value), crc32(value)))
+def is_result(length: int, checksum: int, delta: bytes) -> bool:
+    """Whether a delta states this length and this CRC-32 for its result."""
+    return delta.startswith(_HEAD.pack(length, checksum))
 
 
 def _shared_parts(base: bytes, value: bytes) -> list[_Part]:

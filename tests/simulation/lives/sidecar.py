@@ -180,7 +180,7 @@ class _Replicator:
         self.renewals = Renewals(client.now, lambda: sidecar.new_thread("renewals", self._push_renewals).start())
         no_renewals, fanout = Renewals(client.now, wake=lambda: None), sidecar.settings.gossip_fanout
         links = SimpleNamespace(send=lambda to, pushes, _, on_ack: self.send(to, pushes, on_ack), open_addresses=tuple)
-        self._group_commit = GroupCommit(store.outbox, no_renewals, protocol, client, links, fanout)
+        self._group_commit = GroupCommit(store.table, no_renewals, protocol, client, links, fanout)
         self._links = {}
         """By address: the unacked pushes, each with its callback."""
         self._step_at = math.inf

@@ -1,6 +1,10 @@
 """The expiry queue, and the lazy hashing of changed entries into the Merkle tree."""
 
+import struct
+import sys
+from hashlib import blake2b
 from itertools import count
+from zlib import crc32
 
 import pytest
 
@@ -9,7 +13,7 @@ from gossip.store import merkle
 from gossip.store.entries.attributes import encode_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.retention.time_index import ExpiryQueue
-from tests.support.fakes import NOON, make_store
+from tests.support.fakes import NOON, FakeWallClock, make_store
 
 SECOND = MICROS
 
@@ -76,7 +80,13 @@ def hashed(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
         keys.append(key)
         return merkle.fingerprint(key, entry)
 
+    class HashedWrite(merkle.HashedWrite):
+        def __init__(self, key: bytes, entry: Entry) -> None:
+            keys.append(key)
+            super().__init__(key, entry)
+
     monkeypatch.setattr("gossip.store.table.fingerprint", fingerprint)
+    monkeypatch.setattr("gossip.store.table.HashedWrite", HashedWrite)
     return keys
 
 
@@ -86,8 +96,46 @@ def test_large_value_is_hashed_once_for_many_renewals(hashed: list[bytes]) -> No
     for second in range(61, 161):
         store.set_expiry(b"a", NOON + second * MICROS)
     assert hashed == []
-    store.fingerprint()
+    for second in range(161, 165):
+        store.fingerprint()
+        store.set_expiry(b"a", NOON + second * MICROS)
     assert hashed == [b"a"]
+
+
+@pytest.mark.parametrize("length", [65_535, 65_536, 200_000])
+def test_large_value_has_the_hashes_that_peers_compute_after_each_change(length: int) -> None:
+    store = make_store()
+    for change in (
+        lambda: store.write(b"a", b"x" * length, encode_attributes(NOON + 60 * MICROS)),
+        lambda: store.set_expiry(b"a", NOON + 90 * MICROS),
+        lambda: store.set_expiry(b"a", NOON + 30 * MICROS),
+        lambda: store.write(b"a", store.get(b"a").value),
+        lambda: store.write(b"a", b"y" * length),
+    ):
+        change()
+        stamp, origin, value, attributes = entry = store.get(b"a")
+        whole = struct.pack(">QQII", stamp, origin, 1, length) + b"a" + value + attributes
+        assert store.table.checksum_of(b"a", entry) == crc32(value)
+        assert store.fingerprint() == int.from_bytes(blake2b(whole, digest_size=8).digest())
+        assert store.table.checksum_of(b"a", entry) == crc32(value)
+
+
+@pytest.mark.parametrize("end", ["delete", "overwrite", "expiry"])
+def test_renewed_large_value_leaves_the_memory_with_its_entry(end: str) -> None:
+    wall, value = FakeWallClock(), bytes(200_000)
+    store, references = make_store(wall=wall), sys.getrefcount(value)
+    store.write(b"a", value, encode_attributes(NOON + 60 * MICROS))
+    store.fingerprint()
+    store.set_expiry(b"a", NOON + 90 * MICROS)
+    store.fingerprint()
+    if end == "expiry":
+        wall.now += 91 * MICROS
+    elif end == "delete":
+        store.delete([b"a"])
+    else:
+        store.put(b"a", b"small")
+    store.fingerprint()
+    assert sys.getrefcount(value) == references
 
 
 def test_replaced_value_is_not_hashed_again_in_a_small_store(hashed: list[bytes]) -> None:
