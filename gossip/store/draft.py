@@ -480,7 +480,8 @@ class Draft:
             if state.item:
                 (folds if state.is_fold else dropped if state.is_dropped else items)[key] = state.item
         replayed = {key: state for key, state in self._keys.items() if state.replays}
-        with self._store.capacity.checked_once(self._sizes(), items):
+        self._check_capacity()
+        with self._store.capacity.checked_once(sizes={}, items={}):  # none of the checked writes may be refused
             self._store.write_at(self.stamp, self._store.node_id, items, self._edits(items))
             if folds:
                 self._store.write_at(self.stamp, DERIVED_ORIGIN, folds)
@@ -507,7 +508,7 @@ class Draft:
         return self._store.delete_absent_at(self.stamp, keys, self._situation) if keys else []
 
     def _sizes(self) -> dict[bytes, int]:
-        """Returns the sizes for `Capacity.checked_once`: of the written values, the deleted values, and the new shards.
+        """Returns the sizes for `Capacity.check_sizes`: of the written values, the deleted values, and the new shards.
 
         TTL changes and increments of an existing shard take a few bytes per key, once, so a full store allows them.
         """
