@@ -19,7 +19,7 @@ from gossip.observability.metrics import ReplicationLag
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
-from gossip.store.entries.attributes import has_revision, inherits_nothing, member_log_of, revision_of
+from gossip.store.entries.attributes import has_revision, inherits_nothing, lifts_nothing, member_log_of, revision_of
 from gossip.store.entries.entry import (
     INTERNAL,
     MAX_TYPE_BYTES,
@@ -31,6 +31,7 @@ from gossip.store.entries.entry import (
     expiry_and_last_use,
     last_use,
 )
+from gossip.store.entries.member_log import MIN_LOGGED_BYTES
 from gossip.store.entries.revisions import may_be_anchor
 from gossip.store.entries.tombstone_rules import absent_since, inherit_expiry, is_premature_tombstone, last_expiry
 from gossip.store.extension import ExtensionSlot
@@ -155,7 +156,8 @@ class FeatureHooks(Hooks):
             self._counters.on_internal_change(key, old, new)
         elif key.startswith(FLAG_PREFIX):
             self._flags.on_change(key, old, new)
-        self._member_logs.on_change(key, new)
+        if self._member_logs.keys or (new and len(new.attributes) >= MIN_LOGGED_BYTES):
+            self._member_logs.on_change(key, new)
         self._listing.on_change(key, old, new)
         if self._changes.recording and self._concerns_watchers(key, old, new):
             self._changes.on_change(key, old, new)
@@ -250,6 +252,8 @@ class FeatureHooks(Hooks):
 
     @override
     def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
+        if loser.value is not None and lifts_nothing(winner.attributes, loser.attributes):
+            return winner
         return self.lifts.combine(key, winner, loser, now)
 
     @override

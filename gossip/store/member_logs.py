@@ -19,6 +19,7 @@ from gossip.store.entries.collection import DamagedCollection
 from gossip.store.entries.entry import Entry, WriteId
 from gossip.store.entries.member_log import (
     MAX_LOG_BYTES,
+    MIN_LOGGED_BYTES,
     Joined,
     MemberChanges,
     MemberLog,
@@ -97,7 +98,10 @@ class MemberLogs:
 
     def concern(self, items: Items) -> bool:
         """Returns whether a merge of a peer's entries may have to compare collections. Needs no lock."""
-        return any(member_log_of(entry.attributes) or key in self.keys for key, entry in items)
+        for key, entry in items:
+            if key in self.keys or (len(entry.attributes) >= MIN_LOGGED_BYTES and member_log_of(entry.attributes)):
+                return True
+        return False
 
     def has_room_for_merge(self, key: bytes, entry: Entry) -> bool:
         """Returns whether a full store takes a collection with a log in place of the key's stored entry."""

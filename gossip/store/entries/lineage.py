@@ -34,7 +34,7 @@ from gossip.store.entries.attributes import (
 from gossip.store.entries.entry import Entry, has_value
 from gossip.store.entries.revisions import lift
 from gossip.store.entries.tombstone_rules import encode_deleted, inherit_expiry, is_from_expiry, last_expiry
-from gossip.store.entries.value_types import SET, SORTED_SET
+from gossip.store.entries.value_types import MIN_TYPED_BYTES, SET, SORTED_SET
 from gossip.store.keys.sessions import is_session_key
 
 _INDEX_TYPES = SET.content_type, SORTED_SET.content_type
@@ -69,7 +69,9 @@ def is_void(entry: Entry, other: Entry) -> bool:
 
 def may_be_session(key: bytes, attributes: bytes) -> bool:
     """Returns whether a value with these attributes is a session if it has a TTL."""
-    return is_session_key(key) and content_type_of(attributes) not in _INDEX_TYPES
+    return is_session_key(key) and (
+        len(attributes) < MIN_TYPED_BYTES or content_type_of(attributes) not in _INDEX_TYPES
+    )
 
 
 def inherit_lineage(key: bytes, old: Entry, attributes: bytes, now: Callable[[], UnixMicros]) -> bytes:

@@ -43,6 +43,9 @@ MAX_LOG_BYTES = 60_000
 _HEAD = struct.Struct(">5Q")  # the fields of `MemberLog` before its members
 _RECORD = struct.Struct(">Q?")  # a member's time, and whether the member is present
 
+MIN_LOGGED_BYTES = _HEAD.size + len(Fields().encoded)
+"""Shorter attributes have no log. Each write and merge compares with this, which spares most of them a call."""
+
 OVERFLOWING_MEMBERS = MAX_LOG_BYTES // _RECORD.size
 """So many members never fit into a log. They raise its horizon, so the further members of a command need no name."""
 
