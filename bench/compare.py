@@ -99,6 +99,8 @@ ROWS = [
     Row("HTTP PUT, 100 per second", partial(http.put, query=""), interval=0.01),
     Row("HTTP PUT with wait=all", http.waiting_put),
     *(renewing_row(f"page view of {name}", partial(views.workload, name), interval=0.01) for name in VIEWS),
+    renewing_row("renewal of a changed session by EXPIRE", partial(redis.renew_changed_session, False), interval=0.005),
+    renewing_row("renewal of a changed session by SETEX", partial(redis.renew_changed_session, True), interval=0.005),
     # A key's renewals are over a quarter of a second apart, so that each reaches the peers.
     renewing_row("renewal of 200 kB", partial(redis.renew, 200_000), interval=0.025),
     renewing_row("renewal of 8 MB", partial(redis.renew, 8_000_000), interval=0.5),

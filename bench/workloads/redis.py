@@ -80,6 +80,16 @@ def renew(size: int) -> Workload:
     return workload._replace(is_write=True, max_operations=len(items(size)))
 
 
+def renew_changed_session(by_rewrite: bool) -> Workload:
+    """Returns renewals of sessions that were changed once: by `EXPIRE`, or by `SETEX` of the same bytes."""
+    values = items()
+    rewrites = [("SETEX", key, TTL_SECONDS, value) for key, value in values.items()]
+    setup = [*stored(values), Exchange(_pipeline(rewrites), fixed_reply(OK * len(rewrites)))]
+    commands = rewrites if by_rewrite else [("EXPIRE", key, TTL_SECONDS) for key in values]
+    requests = itertools.cycle([encode(*command) for command in commands])
+    return Workload("redis", requests, fixed_reply(OK if by_rewrite else ONE), is_write=True, setup=setup)
+
+
 def delete(size: int) -> Workload:
     return _for_each_key(size, lambda key: ("DEL", key), fixed_reply(ONE))._replace(max_operations=len(items(size)))
 

@@ -7,7 +7,7 @@ Under the default policy, a value with a TTL is evictable unless its kind is sma
 from gossip.clock import UnixMicros
 from gossip.keyspace.attributes import Attributes
 from gossip.keyspace.policy import PROTECTED, VOLATILE_LRU, policy_by_key
-from gossip.store.entries.attributes import decode_setex, encode_setex, flags_of, is_kept
+from gossip.store.entries.attributes import decode_setex, encode_setex, flags_of, is_kept, split_attributes
 from gossip.store.entries.entry import Entry
 from gossip.store.entries.value_types import STRING, ValueType
 from gossip.store.entries.writers import lacks_mark_of_writer, must_be_from_memcached
@@ -52,7 +52,10 @@ class Marker:
         """Returns True if a new TTL for this stored entry, which has a TTL, changes none of its other attributes."""
         expiry, as_kept = decode_setex(stored.attributes)
         policy = self.policy_of(key)
-        return expiry > 0 and (not policy.evicts_all if as_kept else policy is not PROTECTED)
+        if expiry:  # fast path
+            return not policy.evicts_all if as_kept else policy is not PROTECTED
+        controlled, _ = split_attributes(stored.attributes)
+        return policy.with_expiry(stored._replace(attributes=controlled), stored.expires_at) == controlled
 
     def for_copy(self, key: bytes, entry: Entry) -> Attributes:
         """Returns the attributes for a value of any client that is copied or imported to this key."""
