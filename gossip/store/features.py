@@ -19,7 +19,14 @@ from gossip.observability.metrics import ReplicationLag
 from gossip.store.changes import Changes
 from gossip.store.counters.counter_buffer import CounterBuffer
 from gossip.store.counters.pn_counter import client_key, integer_of, is_superseded_shard
-from gossip.store.entries.attributes import has_revision, inherits_nothing, lifts_nothing, member_log_of, revision_of
+from gossip.store.entries.attributes import (
+    expiry_of,
+    has_revision,
+    inherits_nothing,
+    lifts_nothing,
+    member_log_of,
+    revision_of,
+)
 from gossip.store.entries.entry import (
     INTERNAL,
     MAX_TYPE_BYTES,
@@ -132,9 +139,11 @@ class FeatureHooks(Hooks):
 
         if kinds := self._kinds:
             before = kinds.sample(key, old, old_expiry, old_use) if old and old.value is not None else None
-            after = kinds.sample(key, new, new_expiry, new_use) if new and new.value is not None else None
-            if before != after:  # most overwrites change no kind's size
-                kinds.replace(key, before, after)
+            # Whether a value is in the sample depends on its key, its size, and on whether it has a TTL.
+            if before or growth or not (old_expiry and new_expiry):
+                after = kinds.sample(key, new, new_expiry, new_use) if new and new.value is not None else None
+                if before != after:  # most overwrites change no kind's size
+                    kinds.replace(key, before, after)
             if old and old_expiry and not old_use:
                 kinds.count_if_kept(key, old, -1)
             if new and new_expiry and not new_use:
@@ -304,11 +313,13 @@ class FeatureHooks(Hooks):
     @override
     def on_stored(self, key: bytes, entry: Entry, old: Entry | None, latest: UnixMicros, now: UnixMicros) -> None:
         stamp = entry.stamp
-        if old and stamp == old.stamp and entry.expires_at != old.expires_at:
-            self._evictor.touch(key)  # a TTL change is a use, which must outlast the node that has served it
+        if old and stamp == old.stamp:
+            if expiry_of(entry.attributes) != expiry_of(old.attributes):
+                self._evictor.touch(key)  # a TTL change is a use, which must outlast the node that has served it
+            return
         # Only a new write shows the replication lag. A promotion or a TTL change keeps the old timestamp. Seeds, and
         # the entries that the bootstrap copies, are older than this node.
-        is_new_write = stamp == latest >= self._started and not (old and stamp == old.stamp)
+        is_new_write = stamp == latest >= self._started
         if (
             is_new_write
             and entry.origin not in UNDATED_ORIGINS
