@@ -16,8 +16,8 @@ from gossip.store.member_logs import MemberLogs
 from gossip.store.table import Table
 
 RACE_MICROS = MICROS
-"""A change that meets a delete this soon after the delete may only have raced with its push. It then wins if it is
-later. Otherwise, a write right after a delete that has waited for no acks would be lost among healthy pods."""
+"""Microseconds after a delete in which a later write that meets it still wins, because the delete's push may have been
+on its way. Otherwise, healthy pods would lose a write right after a delete that has waited for no acks."""
 
 
 class Lifts:
@@ -38,20 +38,20 @@ class Lifts:
         self._lately_silent, self._silent = self._silent | silent_node_ids, silent_node_ids
 
     def combine(self, key: bytes, winner: Entry, loser: Entry, now: UnixMicros) -> Entry:
-        """Does what `Hooks.combine` says."""
+        """Returns `winner`, the newest of a key's two entries, or the entry that a rule puts in place of both."""
         result = join_lineages(winner, loser) if _is_session(key, winner, loser) else winner
-        has_log = member_log_of(winner.attributes)
+        has_log = member_log_of(result.attributes)
         if (result is winner and not has_log) or self._must_stay(key, winner):
             return winner
-        ends_session = result.origin != winner.origin
-        if ends_session and self._is_race(winner, loser, now):
+        has_lost_by_lineage = result.origin != winner.origin
+        if has_lost_by_lineage and self._is_race(winner, loser, now):
             return winner
-        if has_log and not ends_session:
-            result = self._member_logs.combine(key, result, loser, now)
+        if has_log:
+            result = self._member_logs.combine(key, result, winner if has_lost_by_lineage else loser, now)
         if len(result.attributes) > MAX_ATTRIBUTES_BYTES:  # only a faulty peer's attributes are so long
             return winner
         if result.origin != winner.origin:
-            self.counts["session" if ends_session else "collection"] += 1
+            self.counts["session" if has_lost_by_lineage else "collection"] += 1
         return result
 
     def _must_stay(self, key: bytes, winner: Entry) -> bool:

@@ -4,7 +4,8 @@ A *session* here is a string or a hash under a session key (`gossip.store.keys.s
 after a write. Its entry has a *lineage*:
 
 - The *birth* is the timestamp of the write that created the session. Each change keeps the birth.
-- The *cut* is the timestamp of the key's latest delete that the entry knows of. Expiry and eviction are no cuts.
+- The *cut* is the timestamp of the key's latest delete that the entry knows of. An expiry is no cut, and an
+  eviction's tombstone has at most the time of the evicted write.
 
 A value that was born before a cut is *void*, and loses however late it was changed. For example:
 

@@ -13,12 +13,12 @@ before it have set or removed. The other members keep their earlier time, the lo
 
 Invariants:
 
-- Named, not changed: a log has each member that a command names, even if the member stays the same at that pod.
+- Idle commands count: a log has each member that a command names, even if the member stays the same at that pod.
   Otherwise, two HSETs of a whole object could give a mix of both.
 - Bounded: a full log forgets its older members, and raises a horizon as if they had been written again then. Present
   and absent members each have a horizon, so many additions don't remove what another pod has added.
 - No renewal is lost: a TTL change has no time, so a log notes the latest expiry that its pod has seen. A later expiry
-  in the other entry is news, and the merge takes it.
+  in the other entry is a missed renewal, and the merge takes it.
 - Lifts end: a merge is a maximum for each member, and is lifted only if a member's time or the expiry rises.
 """
 
@@ -47,7 +47,7 @@ MIN_LOGGED_BYTES = _HEAD.size + len(Fields().encoded)
 """Shorter attributes have no log. Each write and merge compares with this, which spares most of them a call."""
 
 OVERFLOWING_MEMBERS = MAX_LOG_BYTES // _RECORD.size
-"""So many members never fit into a log. They raise its horizon, so the further members of a command need no name."""
+"""Number of members that always overflows a log. A command need not list more, because a horizon then rises to it."""
 
 type MemberChanges = Mapping[bytes, bool]
 """The members that commands have named: True for each that was set, and False for each that was removed."""
@@ -61,7 +61,7 @@ class MemberLog(NamedTuple):
     absent_at: UnixMicros
     """The horizon of the absent members."""
     present_at: UnixMicros
-    """The horizon of the present members, which is never the earlier one."""
+    """The horizon of the present members. It is at least `absent_at`."""
     horizon_origin: int = 0
     """The origin of the entry that was written at `absent_at`. The log has seen that entry's earlier revisions."""
     seen_expiry: UnixMicros = 0

@@ -129,6 +129,17 @@ def test_session_in_a_hash_merges_unless_it_was_deleted(sides, during, result):
     assert after_partition(sides, "HSET @ user ann; EXPIRE @ 900", during, "session:1") == result
 
 
+@pytest.mark.parametrize("first_sync", ["ab", "ac", "bc"])
+def test_new_session_merges_beside_a_side_that_still_changes_the_old_one(sides, first_sync):
+    sides.play("a: HSET @ user ann; EXPIRE @ 900", "session:1")
+    sides.split("ac", "b")
+    sides.play("a: DEL @ | a: HSET @ user bob; EXPIRE @ 900", "session:1")
+    sides.split("a", "b", "c")
+    sides.play("a: HSET @ cart tea | c: HSET @ theme dark | b: HSET @ stolen 1", "session:1")
+    sides.heal(first_sync, "ac")
+    assert shown(sides, key="session:1") == "cart=tea theme=dark user=bob"
+
+
 def test_deleted_index_of_sessions_keeps_later_members(sides):
     assert after_partition(sides, "SADD @ a; EXPIRE @ 900", "a: DEL @ | c: SADD @ c", "sessions:ann") == "c"
 
