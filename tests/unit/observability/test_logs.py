@@ -230,7 +230,8 @@ def log_calls() -> Iterator[tuple[str, ast.Call]]:
     for path in sorted((ROOT / "gossip").rglob("*.py")):
         source = path.read_text()
         for node in ast.walk(ast.parse(source)) if "log." in source else ():
-            if isinstance(node, ast.Call) and re.match(r"\w*log\.", ast.unparse(node.func)):
+            is_call_of_log = isinstance(node, ast.Call) and re.match(r"\w*log\.", ast.unparse(node.func))
+            if is_call_of_log and hasattr(logging.Logger, node.func.attr):  # a member log is a `log`, too
                 yield f"{path.relative_to(ROOT)}:{node.lineno}", node
 
 
