@@ -89,6 +89,9 @@ class Application:
         for key in keys:
             self._survival.renew(sidecar, key, partial(_renew_at_redis_port, sidecar, key, ttl))
 
+    def change_session(self, sidecar, key, ttl):
+        self._put(sidecar, key, encode_attributes(_expiry(sidecar, ttl)))
+
     def change_stolen_session(self, sidecar, ttl):
         """A request with the old cookie changes the session that was deleted last, if its pod still has it."""
         (key,) = self._stolen
@@ -119,9 +122,7 @@ class Application:
         if len(self._sessions) < 2 * RENEWED_SESSIONS:
             self._log_in(sidecar)
         elif self._rng.random() < 0.05:
-            self._put(
-                sidecar, self._rng.choice(self._sessions), encode_attributes(_expiry(sidecar, self._session_seconds))
-            )
+            self.change_session(sidecar, self._rng.choice(self._sessions), self._session_seconds)
 
     def _delete_any_key(self, sidecar):
         if sidecar.pod.is_terminating or sidecar.pod is self.idle_pod:

@@ -38,7 +38,7 @@ def no_blind_deletes(patch):
     patch(Membership, "misses_peer", lambda _: False)
 
 
-@fault(scripts.page_views_after_a_log_out_in_a_partition, check="undone delete")
+@fault(scripts.page_views_after_a_change_in_a_partition, check="lost write")
 def rewrite_is_a_write(patch):
     patch(ReplicaKeyspace, "has_acked_writes", lambda _: False)
 

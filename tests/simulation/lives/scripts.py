@@ -189,6 +189,17 @@ def page_views_after_a_log_out_in_a_partition(life):
 
 
 @script()
+def page_views_after_a_change_in_a_partition(life):
+    one, other = life.add_pods(life.a, life.b)
+    sessions = [life.write(one, "session", ttl=HOUR) for _ in range(2)]  # one for each way to renew
+    life.cut_off(life.a)
+    for session in sessions:
+        life.request(one, f"changes {session.decode()}", life.application.change_session, session, HOUR)
+    life.wait(1)
+    life.renew(other, sessions, HOUR)
+
+
+@script()
 def partition_ends_before_the_tombstone(life):
     one, _ = life.add_pods(life.a, life.b)
     token = life.write(one)
@@ -334,10 +345,10 @@ def all_sets_a_session_in_a_partition(life):
 @script()
 def minority_gets_page_views_after_a_log_out(life):
     one, _, minority = life.add_pods(life.a, life.b, life.c)
-    page_view = "SET session:ann cart EX 3600"
+    page_view = "SET ann cart EX 3600"  # with a session's name, the delete would win anyway
     life.expect(life.send(minority, MAJORITY, page_view), "the log-in gets OK")
     life.cut_off(life.c)
-    life.delete(one, b"session:ann")
+    life.delete(one, b"ann")
     for _ in range(3):  # before and after the pod has noticed the partition
         life.expect(not life.send(minority, MAJORITY, page_view), "the page view gets an error")
         life.wait(NOTICE_SECONDS / 2)
