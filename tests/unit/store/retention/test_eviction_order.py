@@ -1,5 +1,7 @@
 """LRU eviction: the newest and the recently read cache entries go last, at whichever node they were read."""
 
+import tracemalloc
+
 import pytest
 
 from gossip.clock import MICROS
@@ -182,6 +184,19 @@ def test_reads_of_other_keys_are_not_remembered(cache_entries: int) -> None:
     assert store.cache.promote_read_entries() <= 1
     assert not store.cache.reads
     assert not store.cache.was_read(b"flag")
+
+
+def test_reads_of_ever_new_keys_take_bounded_memory() -> None:
+    store = make_store(1)
+    tracemalloc.start()
+    try:
+        for second in range(20):
+            store.cache.reads.update(b"%d:%d" % (second, number) for number in range(1_000))
+            store.cache.promote_read_entries()
+        size, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert size < 1_000_000
 
 
 @pytest.mark.slow
