@@ -62,7 +62,7 @@ def scaled_out(size: int, tally: Path) -> Iterator[servers.Cluster]:
             node.health_url = node.peer_url = f"http://{host}:{peer_port}"
             wait_until(node.is_ready, servers.SETTLE_SECONDS, what=f"node {len(nodes)} to be ready", pause=0.1)
         cluster = servers.Cluster(nodes)
-        cluster.wait_until_formed(writers=1)
+        cluster.wait_until_formed(writers=size)  # a push reaches only the nodes that its relays know
         yield cluster
 
 
