@@ -80,7 +80,8 @@ def get_json(size: int = VALUE_BYTES) -> Workload:
 def put(size: int = VALUE_BYTES, query: str = TTL) -> Workload:
     values = items(size)
     requests = (_request(f"PUT /map?k={key}{query}", changed(value)) for key, value in itertools.cycle(values.items()))
-    return Workload("http", requests, _WRITTEN, is_write=True, setup=stored(values))
+    # The stored values have a TTL, so a first write without one would be another operation than the later writes.
+    return Workload("http", requests, _WRITTEN, is_write=True, setup=stored(values) if TTL in query else [])
 
 
 def waiting_put(size: int = VALUE_BYTES) -> Workload:

@@ -132,23 +132,25 @@ class FeatureHooks(Hooks):
     def on_change(self, key: bytes, old: Entry | None, new: Entry | None, growth: int) -> None:
         # The attributes are decoded once for all features, because each write runs this at each node.
         old_expiry = old_use = new_expiry = new_use = 0
-        if old and old.attributes and old.value is not None:
-            old_expiry, old_use = expiry_and_last_use(old)
-        if new and new.attributes and new.value is not None:
-            new_expiry, new_use = expiry_and_last_use(new)
+        if (old_value := old if old and old.value is not None else None) and old_value.attributes:
+            old_expiry, old_use = expiry_and_last_use(old_value)
+        if (new_value := new if new and new.value is not None else None) and new_value.attributes:
+            new_expiry, new_use = expiry_and_last_use(new_value)
 
-        if kinds := self._kinds:
-            before = kinds.sample(key, old, old_expiry, old_use) if old and old.value is not None else None
+        # An overwrite without a TTL changes no kind if it keeps the size and the attributes.
+        is_alike = old_value and new_value and old_value.attributes == new_value.attributes
+        if (growth or new_expiry or not is_alike) and (kinds := self._kinds):
+            before = old_value and kinds.sample(key, old_value, old_expiry, old_use)
             # Whether a value is in the sample depends on its key, its size, and on whether it has a TTL.
             if before or growth or not (old_expiry and new_expiry):
-                after = kinds.sample(key, new, new_expiry, new_use) if new and new.value is not None else None
-                if before != after:  # most overwrites change no kind's size
+                after = new_value and kinds.sample(key, new_value, new_expiry, new_use)
+                if before != after:
                     kinds.replace(key, before, after)
-            if old and old_expiry and not old_use:
-                kinds.count_if_kept(key, old, -1)
-            if new and new_expiry and not new_use:
-                kinds.count_if_kept(key, new, 1)
-        if (old and old.value is None) or (new and new.value is None):
+            if old_value and old_expiry and not old_use:
+                kinds.count_if_kept(key, old_value, -1)
+            if new_value and new_expiry and not new_use:
+                kinds.count_if_kept(key, new_value, 1)
+        if old_value is not old or new_value is not new:
             self._tombstones.on_change(key, old, new)
         if old_expiry != new_expiry:
             self._expiry.queue.move(key, old_expiry, new_expiry)
@@ -157,7 +159,7 @@ class FeatureHooks(Hooks):
             self._lru.on_change(key, old, new, old_use, new_use, growth)
             if self._census:
                 self._census.on_change(key, old, new, old_use, new_use, growth)
-        if key[0] == INTERNAL:
+        if is_internal := key[0] == INTERNAL:
             if key[1:2] in self._extension.tags:
                 self._extension.on_change(key, old, new)
                 return
@@ -167,11 +169,13 @@ class FeatureHooks(Hooks):
             self._flags.on_change(key, old, new)
         if self._member_logs.keys or (new and len(new.attributes) >= MIN_LOGGED_BYTES):
             self._member_logs.on_change(key, new)
-        self._listing.on_change(key, old, new)
+        if is_internal or not (old_value and new_value):
+            self._listing.on_change(key, old, new)
         if self._changes.recording and self._concerns_watchers(key, old, new):
             self._changes.on_change(key, old, new)
         # The counters may change shards, and watchers must see those changes after the change that caused them.
-        self._counters.on_change(key, old, new)
+        if is_internal or key in self._counter_keys:
+            self._counters.on_change(key, old, new)
         for listener in self._listeners:
             listener(key, old, new)
 

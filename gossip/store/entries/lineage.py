@@ -77,7 +77,8 @@ def may_be_session(key: bytes, attributes: bytes) -> bool:
 
 def inherit_lineage(key: bytes, old: Entry, attributes: bytes, now: Callable[[], UnixMicros]) -> bytes:
     """Returns the attributes for a client's write that replaces `old`, with a lineage if it needs one."""
-    if not may_be_session(key, attributes):
+    has_no_ttl_or_cut = old.value is not None and not (attributes or old.attributes)
+    if has_no_ttl_or_cut or not may_be_session(key, attributes):
         return attributes
     birth, cut, _ = lineage_of(old)
     is_change = has_value(old, now()) and (expiry_of(attributes) or expiry_of(old.attributes))
