@@ -42,7 +42,7 @@ _ADVISED_FILL = 2 / 3
 """Fraction of an advised limit that today's data takes at most, which leaves room to grow before the first warning."""
 _SMALL_SHARE = 0.1
 """Up to this fraction of all keys and bytes, the keys without a TTL don't look like a cache."""
-_MILLICORES_BY_RATE = ((0, 5), (10, 17), (100, 88), (500, 338), (1_850, 412))
+_MILLICORES_BY_RATE = ((0, 6), (10, 18), (100, 87), (500, 325), (1_700, 416))
 """(writes per second of all pods, CPU of each of three pods), on the machine of docs/operate/sizing.md#cpu."""
 _MAX_MEASURED_RATE = _MILLICORES_BY_RATE[-1][0]
 _MAX_MILLICORES = 1_000

@@ -30,7 +30,7 @@ def test_session_store_fits_and_the_report_names_the_settings():
     assert [*map(str, verdict.findings), verdict.summary] == [
         "ok       settings: MAX_STORE_BYTES=1Mi, MAX_VALUE_BYTES=1Mi (default), EVICTION_POLICY=volatile-lru (default)",
         Like("ok       commands: none that Gossipcar lacks ... (3 days ago) ..."),
-        Like("ok       writes: under 1 per second, ... (3 days ago): ... 6m of CPU ..."),
+        Like("ok       writes: under 1 per second, ... (3 days ago): ... 7m of CPU ..."),
         "ok       size: 318,000 bytes in 1,000 keys, 30% of the map",
         Like("ok       eviction: ... keys without a prefix, ..."),
         "ok       TTLs: all keys have one",
@@ -190,11 +190,11 @@ def test_redis_with_an_append_only_file_gets_the_question_whether_its_keys_may_b
     ("writes", "seconds", "level", "rate", "need"),
     [
         (50 * 3600, 3600, "ok", "50", "about 49m of CPU"),
-        (300 * 3600, 3600, "warning", "300", "about 213m of CPU; raise"),
-        (1800 * 3600, 3600, "warning", "1,800", "about 410m of CPU; raise"),
-        (3700 * 3600, 3600, "unknown", "3,700", "about 824m of CPU, but we have measured"),
-        (400_000, 2, "wrong", "200,000", "44.5 cores, but a node uses one"),
-        (20_000, 0, "warning", "20,000", "4.5 cores"),
+        (300 * 3600, 3600, "warning", "300", "about 206m of CPU; raise"),
+        (1600 * 3600, 3600, "warning", "1,600", "about 409m of CPU; raise"),
+        (3400 * 3600, 3600, "unknown", "3,400", "about 832m of CPU, but we have measured"),
+        (400_000, 2, "wrong", "200,000", "48.9 cores, but a node uses one"),
+        (20_000, 0, "warning", "20,000", "4.9 cores"),
     ],
 )
 def test_rate_of_writes_is_stated_with_the_cpu_of_each_pod(writes, seconds, level, rate, need):
