@@ -237,7 +237,7 @@ class MemcachedParser(Parser[ParsedCommand]):
         if self._buffer[self._position] == _BINARY_MAGIC:
             raise ForeignProtocol(
                 "a client was disconnected, because it speaks memcached's binary protocol; switch it to the text "
-                "protocol, for example with OPT_BINARY_PROTOCOL=false or binary=False"
+                "protocol, for example with OPT_BINARY_PROTOCOL=false, binary=False, or protocol: :meta in dalli 3.2+"
             )
         if self._buffer[self._position] == _TLS_HANDSHAKE:
             # Answer the TLS handshake with plain text, so that the client reports that the server lacks TLS. If the

@@ -1,4 +1,7 @@
-"""Redisson, Quarkus' cache and XMemcached give the same results in three pods as on one server."""
+"""Redisson, Quarkus' cache and XMemcached give the same results in three pods as on one server.
+
+Spring's HTTP clients, with the manual's lines, read and write UTF-8.
+"""
 
 from collections.abc import Iterator
 
@@ -8,6 +11,7 @@ from tests.compat.services.backend import Backend
 from tests.compat.services.builds import build_java, build_quarkus
 from tests.compat.services.dialogue import Ask, dialogue
 from tests.compat.services.shops import Command, Services, assert_pages_are_shared_and_evicted
+from tests.support.nodes import RunningNode
 
 pytestmark = [pytest.mark.cpu, pytest.mark.release]
 
@@ -61,10 +65,17 @@ def test_quarkus_cache(quarkus: Command, backend: Backend) -> None:
 
 
 @pytest.fixture(scope="module")
-def xmemcached(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    return [*build_java(tmp_path_factory.mktemp("clients"), "clients"), "Memcached"]
+def clients(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+    return build_java(tmp_path_factory.mktemp("clients"), "clients")
 
 
-def test_xmemcached(xmemcached: list[str], backend: Backend) -> None:
-    with dialogue(xmemcached, backend.memcached_ports) as ask:
+def test_springs_http_clients_keep_each_character(clients: list[str]) -> None:
+    with RunningNode() as node, dialogue([*clients, "Http"], [node.client_port]) as ask:
+        for name in ("RestClient", "RestTemplate"):
+            assert ask(name) == "true"
+            assert node.get(name) == f"{name}=héllo €\n".encode()
+
+
+def test_xmemcached(clients: list[str], backend: Backend) -> None:
+    with dialogue([*clients, "Memcached"], backend.memcached_ports) as ask:
         assert ask("values", "session") == "[[ann, 1], false, true, false, cy, true, true, null, 1, 6]"

@@ -22,5 +22,10 @@
       <artifactId>ofrep</artifactId>
       <version>0.0.2</version>
     </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-web</artifactId>
+      <version>7.1.1</version>
+    </dependency>
   </dependencies>
 </project>
