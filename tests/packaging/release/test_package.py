@@ -50,7 +50,7 @@ def test_installed_package_has_the_command_and_the_fixture(packages: Path, tmp_p
     assert "1 passed" in tests.stdout, tests.stdout
 
 
-def test_readme_installs_the_command_and_the_client(tmp_path: Path) -> None:
+def test_readme_installs_the_command_the_client_and_lupa(tmp_path: Path) -> None:
     subprocess.run(["git", "clone", "-q", ROOT, tmp_path], check=True)
     steps = [example for example in examples() if ".venv/" in example.command and "pytest" not in example.command]
     assert len(steps) == 3
@@ -61,3 +61,5 @@ def test_readme_installs_the_command_and_the_client(tmp_path: Path) -> None:
         for step in steps:
             printed = subprocess.check_output(["bash", "-c", step.command], cwd=tmp_path, env=environ, text=True)
             assert step.matches(printed), printed
+    run_lua = "from lupa.lua51 import LuaRuntime; print(LuaRuntime().eval('1 + 1'))"
+    assert subprocess.check_output([tmp_path / ".venv/bin/python", "-c", run_lua], text=True) == "2\n"
