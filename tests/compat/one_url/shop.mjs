@@ -40,10 +40,10 @@ app.get("/guess", async (request, response) => {
   response.sendStatus((await auth.handler(signIn)).status);
 });
 
-app.get("/page/:number", async ({ params, query }, response) => {
+app.get("/page/:number/:size", async ({ params, query }, response) => {
   const key = `page:${params.number}`;
   if (await cache.get(key)) return response.send("hit");
-  await cache.set(key, "x".repeat(20_000), query.ttl && query.ttl * 1000);
+  await cache.set(key, "x".repeat(params.size), query.ttl && query.ttl * 1000);
   response.send("miss");
 });
 

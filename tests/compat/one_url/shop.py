@@ -34,12 +34,12 @@ async def guess(request: Request):
     return "wrong password"
 
 
-@app.get("/page/{number}")
-async def page(number: int, ttl: int | None = None):
+@app.get("/page/{number}/{size}")
+async def page(number: int, size: int, ttl: int | None = None):
     if await client.get(f"page:{number}"):
         return "hit"
     with suppress(OutOfMemoryError):
-        await client.set(f"page:{number}", bytes(20_000), ex=ttl)
+        await client.set(f"page:{number}", bytes(size), ex=ttl)
     return "miss"
 
 

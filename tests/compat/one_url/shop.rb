@@ -26,7 +26,7 @@ Shop.routes.draw do
   get "login/:name" => "pages#login"
   get "user" => "pages#user"
   get "guess" => "pages#guess"
-  get "page/:number" => "pages#page"
+  get "page/:number/:size" => "pages#page"
   get "count" => "pages#count"
   get "lock/:name" => "pages#lock"
 end
@@ -43,7 +43,7 @@ class PagesController < ActionController::Base
     options = { expires_in: params[:ttl]&.to_i }.compact
     Rails.cache.fetch("page/#{params[:number]}", **options) do
       result = "miss"
-      Random.bytes(20_000) # which Rails can't compress
+      Random.bytes(params[:size].to_i) # which Rails can't compress
     end
     render plain: result
   end

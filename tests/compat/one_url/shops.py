@@ -5,7 +5,7 @@
 | `/login/NAME` | the name, and the cookie of a new session |
 | `/user` | the name in the session, or `anonymous` |
 | `/guess` | 401 for a wrong password; after three of them from one address, 429 for an hour |
-| `/page/NUMBER?ttl=SECONDS` | `hit` if the page is cached; otherwise `miss`, and the shop tries to cache its 20 kB |
+| `/page/NUMBER/BYTES?ttl=SECONDS` | `hit` if the page is cached; otherwise `miss`, and the shop tries to cache it |
 """
 
 import re

@@ -39,8 +39,8 @@ def test_requests_wait_for_a_killed_sidecar(pods: Pods, tmp_path: Path, framewor
     with Shop(framework, settings, tmp_path).beside(pods.nodes[0]) as url:
         cookies = log_in(url, "ann")
         assert [guess(url, ADDRESS) for _ in range(4)] == [401, 401, 401, 429]
-        assert get(f"{url}/page/1") == "miss"
-        calls = partial(user, url, cookies, 60), partial(guess, url, ADDRESS), partial(get, f"{url}/page/1")
+        assert get(f"{url}/page/1/100") == "miss"
+        calls = partial(user, url, cookies, 60), partial(guess, url, ADDRESS), partial(get, f"{url}/page/1/100")
         assert pods.during_crash(*calls) == ["ann", 429, "hit"]
 
 
@@ -48,7 +48,7 @@ def test_requests_wait_for_a_killed_sidecar(pods: Pods, tmp_path: Path, framewor
 def test_keyv_without_its_listener_ends_the_application_in_a_crash(pods: Pods, tmp_path: Path) -> None:
     (settings,) = blocks(BETTER_AUTH)
     with Shop(BETTER_AUTH, settings.replace("cache.on(", "// "), tmp_path).beside(pods.nodes[0]) as url:
-        assert get(f"{url}/page/2") == "miss"
+        assert get(f"{url}/page/2/100") == "miss"
         port = int(url.rpartition(":")[2])
         pods.during_crash(partial(wait_until, lambda: not is_listening(port), what="the end of the application"))
 
@@ -68,7 +68,7 @@ def test_rails_gives_sessions_and_cached_values_a_ttl_with_expires_in(pods: Pods
     with Shop(RAILS, rails_options(), tmp_path).beside(node) as url, connected(node.redis_port) as client:
         assert client.ask("FLUSHALL") == "+OK"
         log_in(url, "ann")
-        get(f"{url}/page/1")
+        get(f"{url}/page/1/100")
         assert [round(client.ask("TTL", key) / 3600) for key in client.ask("KEYS", "*")] == [24, 24]
 
 

@@ -1,7 +1,7 @@
 """A service drops its Redis by changing one URL: three pods, and libraries with default settings and key names."""
 
 from collections.abc import Iterator
-from itertools import count, cycle, islice
+from itertools import count, cycle
 from pathlib import Path
 
 import pytest
@@ -10,8 +10,13 @@ from tests.compat.applications import log_in, user
 from tests.compat.one_url.shops import BETTER_AUTH, FASTAPI, RAILS, Shop, Site, blocks, get, guess
 from tests.support.deployment import Deployment
 
-SMALL_MAP, PAGES = "--max-store-bytes=1Mi", 100
-"""The map has room for half of the pages."""
+SMALL_MAP = "--max-store-bytes=1Mi"
+
+PAGES = [20_000] * 100
+"""The sizes of pages that would fill the map twice."""
+
+FRAGMENTS = [size for size in (4_000, 1_000, 250, 50) for _ in range(6)]
+"""The sizes of cached values that would fill the gap after the last page, so that not even a session fits."""
 
 
 class Visitors:
@@ -28,11 +33,11 @@ class Visitors:
 
 
 def fill_cache(site: Site, ttl: int | None, numbers: Iterator[int]) -> list[str]:
-    """Requests `PAGES` new pages, and returns whether an early one and the last one are cached afterwards."""
+    """Requests new `PAGES` and `FRAGMENTS`, and returns whether an early page and the last one are then cached."""
     query = f"?ttl={ttl}" if ttl else ""
-    pages = [f"/page/{number}{query}" for number in islice(numbers, PAGES)]
+    pages = [f"/page/{next(numbers)}/{size}{query}" for size in PAGES + FRAGMENTS]
     assert {get(url + page) for url, page in zip(cycle(site.urls), pages)} == {"miss"}
-    return [get(site.urls[0] + page) for page in (pages[15], pages[-1])]
+    return [get(site.urls[0] + page) for page in (pages[len(PAGES) // 7], pages[len(PAGES) - 1])]
 
 
 EVICTED, REFUSED = ["miss", "hit"], ["hit", "miss"]
