@@ -81,7 +81,7 @@ class PeerStats(NamedTuple):
     """Microseconds by which the peer's clock was ahead of this node's, measured in the last sync that this node
     began."""
     streak: Streak | None = None
-    """None before the first sync that this node began with the peer, and after `forget_successes`."""
+    """None before the first sync that this node began with the peer, after `stayed_silent` and `forget_successes`."""
     uncalled_since: MonotonicSeconds | None = None
     """Since when the node has sent requests although it is not known to be a peer; None if it is known."""
 
@@ -135,11 +135,21 @@ class PeerStatsTable:
         address."""
         with self._lock:
             now = self._now()
-            if stats := next((stats for stats in self._latest.values() if stats.address == address), None):
+            if stats := self._at(address):
                 # A peer that is still copying the map is expected to differ, so that time doesn't count.
                 streak = None if stats.sender.starting else stats.streak
                 first = streak.first if streak and streak.succeeded == succeeded else now
                 self._latest[stats.node_id] = stats._replace(streak=Streak(succeeded, first, now))
+
+    def stayed_silent(self, address: Address) -> None:
+        """Records that a peer has not answered between two failed requests, and makes its state unknown.
+
+        The peer is shown as failing meanwhile. Its silence is no difference, because the first sync after a pause or a
+        partition usually succeeds.
+        """
+        with self._lock:
+            if stats := self._at(address):
+                self._latest[stats.node_id] = stats._replace(streak=None)
 
     def forget_successes(self) -> None:
         """Makes the state of the peers that are in sync unknown, until the next sync with each."""
@@ -195,6 +205,9 @@ class PeerStatsTable:
             and self._now() - stats.last_heard <= KEEP_INBOUND_ONLY_SECONDS
             and stats.sync_state not in (SyncState.STARTING, SyncState.LEAVING)
         ]
+
+    def _at(self, address: Address) -> PeerStats | None:
+        return next((stats for stats in self._latest.values() if stats.address == address), None)
 
     def _is_failing(self, stats: PeerStats) -> bool:
         """Returns whether the node's address is still a peer's, but doesn't answer."""
