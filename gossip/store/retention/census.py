@@ -95,12 +95,14 @@ class CacheCensus:
 
     def on_eviction(self, key: bytes, entry: Entry, idle_seconds: float) -> None:
         """Counts a cache entry that is about to be evicted."""
-        self.evicted.add(key)
-        if key.startswith(self._prefixes):
+        is_cache_key = key.startswith(self._prefixes)
+        is_session = not is_cache_key and is_session_key(key)
+        self.evicted.add(key, is_exact=is_session)
+        if is_cache_key:
             if self._tag_memory and self._is_tag(key, entry):
                 self.evicted_tags += 1
             return
-        if is_session_key(key):
+        if is_session:
             self.evicted_sessions += 1
             self.evicted_session_idle_seconds = idle_seconds
             if idle_seconds < EARLY_EVICTION_SECONDS:

@@ -53,10 +53,13 @@ class RecentKeys:
         self._exact_left = 0
         self._draw = random.Random(0).random
 
-    def add(self, key: bytes) -> None:
-        """Counts a key of the store. The empty key stands for an unknown one, and counts among the other prefixes."""
+    def add(self, key: bytes, is_exact: bool = False) -> None:
+        """Counts a key of the store. The empty key stands for an unknown one, and counts among the other prefixes.
+
+        With `is_exact`, the key is never left to the sample, which could miss a few keys among thousands.
+        """
         now = self._now()
-        if self._exact_left <= 0 and now < self._period_end and self._draw() * SAMPLE_STEP >= 1:
+        if not is_exact and self._exact_left <= 0 and now < self._period_end and self._draw() * SAMPLE_STEP >= 1:
             return
         name = key and client_key(key)
         prefix = key_prefix(name) if name else None
@@ -67,7 +70,7 @@ class RecentKeys:
             _, counts, witnesses = self._periods[-1]
             if len(hashes := witnesses.setdefault(prefix, set())) < MIN_PUBLIC_KEYS:
                 hashes.add(hash(name))
-            counts[prefix] += 1 if self._exact_left > 0 else SAMPLE_STEP
+            counts[prefix] += 1 if is_exact or self._exact_left > 0 else SAMPLE_STEP
             self._exact_left -= 1
             if len(counts) > MAX_PREFIXES:
                 for rare, _ in counts.most_common()[MAX_PREFIXES // 2 :]:
