@@ -106,7 +106,7 @@ REFUSALS: dict[type[WriteRefused], Callable[[Store, Any], HttpError]] = {
 def report_refusal(services: ApiServices, error: WriteRefused) -> HttpError:
     """Returns the HTTP error for a refused request, and counts the refusal if the store is full."""
     if isinstance(error, StoreFull):
-        services.count_refused_write("http", error)
+        services.count_refused_write("http", error.key)
     return row_for(error, REFUSALS)(services.store, error)
 
 

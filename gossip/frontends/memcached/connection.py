@@ -225,10 +225,10 @@ class MemcachedConnection(CommandConnection[ParsedCommand, Reply]):
 
     @override
     def _refusal(self, error: WriteRefused) -> Reply:
-        if isinstance(error, StoreFull):
-            self._port.services.count_refused_write(self._port.protocol, error)
         reply = error_reply(error)
-        if reply == UNKNOWN and self._call.label == OTHER_METHOD:
+        if isinstance(error, StoreFull):
+            self._port.services.count_refused_write(self._port.protocol, error.key)
+        elif reply == UNKNOWN and self._call.label == OTHER_METHOD:
             self._port.report_refusal(OTHER_METHOD, "the command is unknown")
         elif isinstance(error, AtomicFailed):
             self._port.report_atomic_failure(self._call.label, reply.decode())

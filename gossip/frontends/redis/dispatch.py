@@ -9,6 +9,7 @@ from gossip.frontends.redis.commands.spec import Args, CommandSpec
 from gossip.frontends.redis.resp.bulk_strings import StoredStrings
 from gossip.frontends.redis.resp.replies import (
     CommandError,
+    MapFull,
     Reply,
     ReplyTooLarge,
     encode_for_sending,
@@ -25,7 +26,7 @@ from gossip.net.limits import COALESCE_BYTES
 from gossip.observability import near_limit
 from gossip.observability.near_limit import Limit
 from gossip.store.entries.work import is_slow_work
-from gossip.store.errors import StoreFull, WriteRefused
+from gossip.store.errors import WriteRefused
 
 
 class CommandRunner:
@@ -98,10 +99,10 @@ class CommandRunner:
 
         `label` is the command's name, for the log and the metric.
         """
-        if isinstance(error, StoreFull):
-            self._port.services.count_refused_write(self._port.protocol, error)
         refusal = error_for(error)
-        if refusal.is_reported:
+        if isinstance(refusal, MapFull):
+            self._port.services.count_refused_write(self._port.protocol, refusal.key)
+        elif refusal.is_reported:
             self._port.report_refusal(label, str(refusal))
         return refusal
 

@@ -132,7 +132,7 @@ def test_keys_without_a_ttl_raise_an_alert_before_they_are_refused(scale: int, t
         assert redis.ask("EXISTS", *sessions) == 100 * scale
         assert_counts(nearly_full=3, refused=1)
         assert doctor_at(nodes[0], size).about("refused") == [
-            Like(f"warning refused: ... {refused:,} keys under 'cache:page:': ...")
+            Like(f"wrong refused: ... {refused:,} keys under 'cache:page:'): ... MAX_STORE_BYTES ...")
         ]
         assert f'gossipcar_writes_refused_recent{{prefix="cache:"}} {refused}\n' in scrape(nodes[0]).text
 

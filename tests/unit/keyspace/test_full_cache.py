@@ -135,6 +135,7 @@ def test_other_protocols_keep_their_refusal(protocol):
     with client_of(protocol, api, "all") as client:
         assert client.set(b"cache/k", bytes(2000)) == FULL
     assert f'gossipcar_writes_refused_total{{protocol="{protocol}"}} 1\n' in metrics(api)
+    assert api.services.metrics.refused_commands.totals == {}
 
 
 def test_dropped_write_beats_an_earlier_fill_that_is_still_on_its_way():

@@ -8,6 +8,7 @@ from gossip.config.setting_warnings import NodeWarning, find_setting_warnings
 from gossip.config.shared_settings import shared_values
 from gossip.context import Context
 from gossip.frontends.http.reports.copy_time import CopyTime
+from gossip.frontends.http.reports.losses import eviction_note, refusal_note, refusal_warning
 from gossip.frontends.http.reports.problems import ProblemHistory
 from gossip.frontends.http.reports.store_warning import StoreWarning
 from gossip.input.flag_types import MistypedFlags
@@ -58,6 +59,8 @@ class NodeStatus:
         note_expiries(self._expiries)
         self._copy_time.check(self.sync.bootstrap.is_ready)
         self._log_once("the map is nearly full", self._store_warning.check())
+        self._log_once("the map is full, so it refuses writes", self._refusal_warning())
+        self._log_once("sessions are at risk", self.storage.store.cache.sparing.warning)
         if self.storage.store.census.evicted_unprotected:
             self._log_once("values outside CACHE_PREFIXES are evicted", self.keyspace.protection.warning)
         self._log_once("peers differ", self._difference_warning())
@@ -72,6 +75,9 @@ class NodeStatus:
             self._logged.add(message)
             log.warning(message, extra={"problem": problem})
 
+    def _refusal_warning(self) -> str:
+        return refusal_warning(self.storage.store) if self.history.is_current("refusedWrites") else ""
+
     def _difference_warning(self) -> str:
         different = [peer for peer in self.sync.peers.stats.latest() if peer.sync_state is SyncState.DIFFERENT]
         addresses = ", ".join(str(peer.address) for peer in different[:_MAX_LISTED_PEERS])
@@ -81,10 +87,11 @@ class NodeStatus:
     def warnings(self) -> list[NodeWarning]:
         """Returns all that the node warns about now."""
         changing = [
+            NodeWarning("refused", self._refusal_warning()),
+            NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
             NodeWarning("memory", self.context.memory_limit.warning),
             NodeWarning("store", self._store_warning.check()),
             NodeWarning("sessions", self.keyspace.protection.warning),
-            NodeWarning("sessions", self.storage.store.census.early_eviction_warning),
             NodeWarning("sessions", self.storage.store.cache.sparing.warning),
             NodeWarning("tags", self.storage.store.census.tag_warning),
             NodeWarning("peers", self.sync.stranded.warning),
@@ -99,7 +106,13 @@ class NodeStatus:
 
     def notes(self) -> list[NodeWarning]:
         """Returns the remarks for the doctor and the status page that are no problems, or not yet."""
-        return [NodeWarning("seeds", text) for text in self.seeds.notes()]
+        store = self.storage.store
+        notes = [
+            NodeWarning("refused", "" if self._refusal_warning() else refusal_note(store)),
+            NodeWarning("evicted", eviction_note(store)),
+            *(NodeWarning("seeds", text) for text in self.seeds.notes()),
+        ]
+        return [note for note in notes if note.text]
 
     def public_stats(self) -> dict[str, str]:
         """Returns the lines of `/stats` that peers and `doctor` also get over the peer port."""

@@ -53,6 +53,10 @@ class ProblemHistory:
             problems.append(Problem(subject, kind, times, seconds_ago, is_current))
         return sorted(problems, key=lambda problem: problem.seconds_ago)
 
+    def is_current(self, subject: str) -> bool:
+        """Returns whether a subject other than `peers` has a current problem."""
+        return any(each.is_current for each in self.problems(has_failing_peer=False) if each.subject == subject)
+
     def _date(self, name: tuple[str, str], times: int) -> MonotonicSeconds:
         sampled, date = self._last_growth.get(name, (0, 0.0))
         return date if sampled >= times else self._context.now()

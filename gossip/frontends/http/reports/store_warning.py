@@ -28,6 +28,16 @@ def fixed_room_fill_of(store: Store) -> float:
     return fixed_room_fill(fixed, small_kinds.unclaimed, small_kinds.reserve) if small_kinds.is_enabled else fixed
 
 
+def fixed_values_remedy(store: Store, values: str) -> str:
+    """Returns what to do if fixed values fill their room. `values` is the sentence's word for them."""
+    if store.cache_prefixes:
+        remedy = "delete keys, such as cache keys from before you set CACHE_PREFIXES"
+    else:
+        remedy = f"if {values} are a cache, write them with TTLs through the Redis port, or list them in CACHE_PREFIXES"
+        remedy += "; otherwise delete keys"
+    return f"{remedy}, or raise MAX_STORE_BYTES on all nodes"
+
+
 class StoreWarning:
     """Words the warning, and finds the prefixes that it names. Thread-safe."""
 
@@ -49,15 +59,9 @@ class StoreWarning:
             if self._now() >= self._next_step:
                 self._continue_walk()
             culprits = f", mainly {describe_prefixes(self._prefixes)}" if self._prefixes else ""
-        if store.cache_prefixes:
-            remedy = "delete keys, such as cache keys from before you set CACHE_PREFIXES"
-        else:
-            remedy = "if they are a cache, write them with TTLs through the Redis port, or list them in CACHE_PREFIXES"
-            remedy += "; otherwise delete keys"
         return (
             f"values that can't be evicted take {store.capacity.fixed_fill():.0%} of the map{culprits}; that is "
-            f"{min(fill, 1):.0%} of their room, and their writes fail at 100%: {remedy}, or raise MAX_STORE_BYTES on "
-            "all nodes"
+            f"{min(fill, 1):.0%} of their room, and their writes fail at 100%: {fixed_values_remedy(store, 'they')}"
         )
 
     def _continue_walk(self) -> None:

@@ -86,6 +86,14 @@ class AtomicFailure(CommandError):
         super().__init__(text, 503)
 
 
+class MapFull(CommandError):
+    """The error reply for a write that the full map has refused. It counts as a refused write, not as a command."""
+
+    def __init__(self, text: str, key: bytes) -> None:
+        super().__init__(text, 507, is_reported=True)
+        self.key = key
+
+
 class WrongType(CommandError):
     """The error reply for a command on a key whose value has another type, such as GET on a hash."""
 
@@ -114,8 +122,8 @@ _DAMAGED = f"WRONGTYPE the key holds a damaged {ANY_COLLECTION}; delete it"
 
 REFUSALS: dict[type[WriteRefused], Callable[[Any], CommandError]] = {
     CommandError: detached,
-    StoreFull: lambda _: CommandError(_FULL, 507, is_reported=True),
-    KindTooLarge: lambda error: CommandError(f"OOM {error}", 507, is_reported=True),
+    StoreFull: lambda error: MapFull(_FULL, error.key),
+    KindTooLarge: lambda error: MapFull(f"OOM {error}", error.key),
     # Only for a command within a transaction or script that has run. Otherwise the connection closes.
     StoreDraining: lambda _: CommandError("LOADING this node is stopping; try again at another one", 503),
     NotBootstrapped: lambda error: CommandError(f"LOADING {error}", 503),

@@ -41,3 +41,13 @@ def test_full_map_takes_a_collection_of_unchanged_length(write: str, total_bytes
         commands, read = writes(value)[write]
         reply = client.pipeline(commands)[-1]
         assert ("OOM the map is full" not in str(reply), client.ask(*read)) == (fits, [value if fits else b"0000"])
+
+
+@pytest.mark.parametrize(
+    "write", [pytest.param(name, marks=needs_lupa if name == "script" else ()) for name in writes(b"")]
+)
+def test_write_without_room_counts_as_a_refused_write_and_not_as_a_refused_command(write: str) -> None:
+    with serving(store_limits=StoreLimits(store_bytes=1000)) as redis, redis.client() as client:
+        commands, _ = writes(bytes(2000))[write]
+        assert "OOM the map is full" in str(client.pipeline(commands)[-1])
+        assert (redis.metrics.refused_writes.total, redis.metrics.refused_commands.totals) == (1, {})

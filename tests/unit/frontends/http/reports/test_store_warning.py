@@ -83,3 +83,16 @@ def test_walk_for_the_prefix_takes_a_step_each_second_and_then_rests(monkeypatch
     assert "'old:'" in warning.check()
     now[0] = 320
     assert "keys under 'new:';" in warning.check()
+
+
+def test_refused_write_is_a_warning_for_a_minute_and_then_a_note() -> None:
+    api = Api(limits=StoreLimits(store_bytes=1000))
+
+    def subjects_after(seconds: float) -> list[list[str]]:
+        api.clock.now += seconds
+        api.status.tick()
+        stats = parse_stats(text_of(api.get("/stats")))
+        return [[each["subject"] for each in json.loads(stats[name])] for name in ("warnings", "notes")]
+
+    assert api.put("/map?k=report/1", bytes(2000)).status == 507
+    assert [*map(subjects_after, (0, 59, 1))] == [[["refused"], []], [["refused"], []], [[], ["refused"]]]
