@@ -25,27 +25,31 @@ let nodeClockOffsetMs = 0;
 /** Returns the time by the node's clock, in microseconds since 1970. */
 const nodeTime = () => (Date.now() + nodeClockOffsetMs) * 1000;
 
-/** Sends a GET request and returns the response body. Throws Refused for an error status, else Error without an answer. */
-async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
+/** Sends a GET request, and returns the response once its head has arrived. Throws Refused for an error status. */
+async function send(path, parameters, signal) {
   const query = new URLSearchParams(parameters).toString();
   const headers = token.value && !token.isMalformed ? { Authorization: `Bearer ${token.value}` } : {};
+  ownRequests += 1;
+  const answer = await fetch(query ? `${path}?${query}` : path, { headers, cache: 'no-store', signal });
+  nodeClockOffsetMs = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
+  // The page has loaded without the token, so it is the token that makes a request's head too large.
+  if (answer.status === 401 || (answer.status === 431 && headers.Authorization)) throw new TokenRequired('the node requires a token');
+  if (!answer.ok) throw new Refused((await answer.text()).trim() || `status ${answer.status}`);
+  return answer;
+}
+
+/** Sends a GET request and returns the response body. Throws Refused for an error status, else Error without an answer. */
+async function fetchText(path, parameters = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
   const abort = new AbortController();
   const timer = setTimeout(() => abort.abort(), timeoutMs);
   if (signal) signal.addEventListener('abort', () => abort.abort());
-  ownRequests += 1;
-  let answer, text;
   try {
-    answer = await fetch(query ? `${path}?${query}` : path, { headers, cache: 'no-store', signal: abort.signal });
-    nodeClockOffsetMs = Date.parse(answer.headers.get('Date')) - Date.now() || 0;
-    text = await answer.text();
-  } catch {
-    throw new Error('the node does not answer');
+    return await (await send(path, parameters, abort.signal)).text();
+  } catch (error) {
+    throw error instanceof Refused ? error : new Error('the node does not answer');
   } finally {
     clearTimeout(timer);
   }
-  if (answer.status === 401) throw new TokenRequired('the node requires a token');
-  if (!answer.ok) throw new Refused(text.trim() || `status ${answer.status}`);
-  return text;
 }
 
 /** Fetches `/stats`, and returns a Map from the name of each statistic to its value as text. */

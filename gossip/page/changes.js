@@ -8,10 +8,9 @@ const BATCH_MS = 200;
 /** Number of queued events at which the queue is processed immediately, without waiting for the batch timer. */
 const MAX_QUEUED = 5000;
 
-const POLL_SECONDS = 25;
-
 const live = {
-  source: null,
+  /** The AbortController of the running request to `/watch`; null if there is none. */
+  stream: null,
   /** The ID of the last event received, from which the watch resumes after a reconnect. */
   lastId: '',
   queue: [],
@@ -22,62 +21,37 @@ const live = {
   connected: false,
 };
 
-/** Starts the live feed of changes, unless it is already running. */
-function watch() {
-  if (live.source) return;
-  live.source = token.value ? startPolling() : openStream();
+/** Starts the live feed of changes, unless it is already running. After its end, the page's next refresh starts it again. */
+async function watch() {
+  if (live.stream) return;
+  const stream = live.stream = new AbortController();
+  await readStream(stream.signal).catch(() => {}); // shown as "not connected", like any other end
+  if (live.stream === stream) stopWatching();
 }
 
 function stopWatching() {
-  if (live.source) live.source.close();
-  live.source = null;
+  live.stream?.abort();
+  live.stream = null;
   setConnected(false);
 }
 
-/** Opens `/watch` as an EventSource (server-sent events), which reconnects by itself. Returns the EventSource. */
-function openStream() {
-  const source = new EventSource('/watch?' + watchParameters());
-  source.addEventListener('open', () => {
-    setConnected(true);
-    ownRequests += 1;
-  });
-  source.addEventListener('error', () => {
-    setConnected(false);
-    ownRequests += 1;
-    // The node has refused the stream, for example because of too many watchers. The page's next refresh opens a new one.
-    if (source.readyState === EventSource.CLOSED) live.source = null;
-  });
-  for (const kind of ['put', 'delete', 'reset']) {
-    source.addEventListener(kind, (event) => enqueue(kind, event.lastEventId, event.data));
+/**
+ * Reads the server-sent events of `/watch` until the stream ends. An EventSource would not do: it can't send a token, and
+ * it hides the ID from which to resume until the first change.
+ */
+async function readStream(signal) {
+  const answer = await send('/watch', { preview: 1, ...(live.lastId && { since: live.lastId }) }, signal);
+  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  let unfinished = '';
+  for (let chunk = await reader.read(); !chunk.done && !signal.aborted; chunk = await reader.read()) {
+    const blocks = (unfinished + chunk.value).split('\n\n');
+    unfinished = blocks.pop();
+    blocks.forEach(parseEvent);
+    if (!live.connected) setConnected(true);
   }
-  return source;
 }
 
-function watchParameters() {
-  return new URLSearchParams({ preview: 1, ...(live.lastId && { since: live.lastId }) });
-}
-
-/** Watches by long polling, because an EventSource cannot send an Authorization header. Returns an object with `close()`. */
-function startPolling() {
-  const ending = new AbortController();
-  const poll = async () => {
-    while (!ending.signal.aborted) {
-      // The first poll returns immediately: it shows that the node answers, and fetches the event ID to resume from.
-      const seconds = live.connected ? POLL_SECONDS : 0;
-      const text = await fetchText('/watch', [...watchParameters(), ['timeout', seconds]], ending.signal, POLL_SECONDS * 2000);
-      setConnected(true);
-      text.split('\n\n').forEach(parseEvent);
-    }
-  };
-  poll().catch(() => {
-    if (ending.signal.aborted) return;
-    setConnected(false);
-    live.source = null;
-  });
-  return { close: () => ending.abort() };
-}
-
-/** Parses one server-sent event (lines of `name: value`) from a long poll, and queues it for rendering. */
+/** Parses one server-sent event (lines of `name: value`), and queues it for rendering. */
 function parseEvent(block) {
   const fields = new Map(block.split('\n').map((line) => [line.slice(0, line.indexOf(':')), line.slice(line.indexOf(':') + 2)]));
   if (fields.has('id')) live.lastId = fields.get('id');
@@ -85,7 +59,6 @@ function parseEvent(block) {
 }
 
 function enqueue(kind, id, text) {
-  live.lastId = id;
   live.queue.push({ kind, id, text });
   if (live.queue.length >= MAX_QUEUED) processQueue();
   else if (!live.timer) live.timer = setTimeout(() => requestAnimationFrame(processQueue), BATCH_MS);
@@ -95,12 +68,22 @@ function processQueue() {
   if (!live.queue.length) return;
   clearTimeout(live.timer);
   live.timer = 0;
-  const batch = live.queue.map(({ kind, id, text }) => ({ kind, id, data: JSON.parse(text) }));
+  const batch = live.queue.map(({ kind, id, text }) => ({ kind, id, data: JSON.parse(text) })).filter(concernsPrefix);
   live.queue = [];
   live.count += batch.length;
   live.rows = [...batch.slice(-MAX_SHOWN).reverse(), ...live.rows].slice(0, MAX_SHOWN);
   applyChanges(batch.filter(({ kind }) => kind !== 'reset'));
   if (batch.some(({ kind }) => kind === 'reset')) listing.isOutdated = true;
+  showChanges();
+}
+
+/** Returns whether an event may concern a key with the search prefix. A `reset` stands for changes of unknown keys. */
+const concernsPrefix = ({ kind, data }) => kind === 'reset' || data.key.startsWith(listing.prefix);
+
+/** Removes the changes outside a new search prefix, and counts anew from the remaining ones. */
+function filterChanges() {
+  live.rows = live.rows.filter(concernsPrefix);
+  live.count = live.rows.length;
   showChanges();
 }
 
@@ -117,7 +100,7 @@ function onPause() {
 }
 
 function showChanges() {
-  const seen = live.count ? `${pluralize(live.count, 'change')} so far` : 'no changes yet';
+  const seen = (live.count ? `${pluralize(live.count, 'change')} so far` : 'no changes yet') + (listing.prefix && ' with this prefix');
   setText(byId('changes-state'), live.paused ? 'paused' : live.connected ? seen : 'not connected; retrying');
   byId('changes-state').classList.toggle('lively', live.connected && !live.paused);
   if (!live.paused) syncChildren(byId('change-rows'), live.rows, ({ id, kind }) => kind + id, makeChangeRow);

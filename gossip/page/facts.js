@@ -64,6 +64,24 @@ function problemRow(label, stats, subject) {
   return [label, `${count(total)} so far (${kinds}; last ${ago})`, problems.some((problem) => problem.current)];
 }
 
+/** The words for each subject of the statistic `problems` that the node has no warning of its own for. */
+const PROBLEM_SUBJECTS = {
+  peers: 'problems with peers',
+  acks: 'writes with too few acks',
+  failedAtomicCommands: 'failed atomic commands',
+  atomicFallbacks: 'commands that were not atomic',
+  refusedCommands: 'refused commands',
+};
+
+/** Returns a warning for each subject that the node calls current, unless the headline names the failing peers already. */
+function problemWarnings(stats, peers) {
+  return Object.entries(PROBLEM_SUBJECTS)
+    .filter(([subject]) => subject !== 'peers' || !hasProblem(peers))
+    .map(([subject, words]) => problemRow(words, stats, subject))
+    .filter(([, , isCurrent]) => isCurrent)
+    .map(([words, text]) => `${words}: ${text}. The doctor has the remedy`);
+}
+
 /** Returns the row for a statistic that counts keys by their prefix, or no row if it is empty. */
 function prefixRow(label, stat) {
   const where = (prefix) => (prefix === null ? 'others' : prefix ? `under “${prefix}”` : 'without a prefix');

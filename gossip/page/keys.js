@@ -71,6 +71,7 @@ function onSearch() {
   listing.searchTimer = setTimeout(() => {
     Object.assign(listing, { prefix: byId('search').value, limit: PAGE });
     rememberPrefix();
+    filterChanges();
     readKeys().then(() => announce(byId('found').textContent));
   }, SEARCH_MS);
 }
@@ -143,6 +144,12 @@ function showKeys() {
 
 function describeRows() {
   const number = pluralize(listing.rows.length, 'key');
-  if (!listing.hasMore) return listing.rows.length ? number : 'no keys';
+  if (!listing.hasMore) return listing.rows.length ? number : `no keys${hintFor(listing.prefix)}`;
   return `first ${number}${listing.isLongest ? '; type a longer prefix to see others' : ''}`;
+}
+
+/** Returns the likely reason why no key has a prefix. Keys may have these characters, so the search takes them as typed. */
+function hintFor(prefix) {
+  if (prefix.includes('*')) return '; a prefix has no wildcards, so leave out the *';
+  return prefix === prefix.trim() ? '' : '; the prefix begins or ends with a space';
 }

@@ -9,6 +9,7 @@ async function refresh() {
   clearTimeout(refreshTimer);
   refreshTimer = 0;
   const answers = await Promise.all([fetchStats(), fetchJson('/peers')]).catch(showError);
+  byId('sign-out').hidden = !token.value;
   if (!document.hidden && !refreshTimer) refreshTimer = setTimeout(refresh, REFRESH_SECONDS * 1000);
   if (!answers) return;
   const [stats, report] = answers;
@@ -26,7 +27,8 @@ function showNode(stats, peers) {
   const running = `version ${stats.get('version')}, running for ${formatDuration(Number(stats.get('upTimeSecs')))}`;
   setText(byId('identity'), `${stats.get('cluster')}, ${running}`);
   setText(byId('contents'), `${pluralize(Number(stats.get('entries')), 'key')}, ${percent(Number(stats.get('fill')))} full`);
-  const [kind, message] = verdictOf(stats, peers);
+  showNotices(stats, peers);
+  const [kind, message] = verdictOf(stats, peers, document.querySelectorAll('.warning:not([hidden])').length);
   if (document.body.classList.contains('disconnected')) announce('Connected again');
   showVerdict(kind, message);
   document.title = `${name}: ${message} · Gossipcar`;
@@ -37,6 +39,9 @@ function showNode(stats, peers) {
   recordTraffic(stats, now);
   showTraffic(now);
   showFacts(stats);
+}
+
+function showNotices(stats, peers) {
   showNotice('refusal', '', '');
   showNotice('not-ready', 'Not ready', stats.get('notReadyBecause'));
   byId('not-ready').classList.toggle('plain', stats.get('stalled') === 'no');
@@ -45,23 +50,30 @@ function showNode(stats, peers) {
   showNotice('different', 'Peers differ', differenceWarning(peers));
   showNotice('older-peers', 'Mixed releases', olderPeersWarning(peers));
   showNotice('near-limits', 'Near a limit within the last hour', formatNearLimits(stats.get('nearLimits')));
-  showNotice('notes', 'Note', JSON.parse(stats.get('notes') || '[]').map(({ text }) => text).join('. '));
-  showWarnings(JSON.parse(stats.get('warnings') || '[]').map(({ text }) => text));
+  const textsOf = (name) => JSON.parse(stats.get(name) || '[]').map(({ text }) => text);
+  showNoticeList('warnings', 'Warning', 'warning', [...textsOf('warnings'), ...problemWarnings(stats, peers)]);
+  showNoticeList('notes', 'Note', 'plain', textsOf('notes'));
 }
 
-/** Returns the page's headline, as [severity, message]. Peers that are in sync don't show that this node has the map. */
-function verdictOf(stats, peers) {
-  const [kind, message] = peers.length ? syncVerdictOf(peers) : ['good', 'no peers'];
+/**
+ * Returns the page's headline, as [severity, message]. `warnings` is the number of warnings below the headline. Peers that
+ * are in sync don't show that this node has the map.
+ */
+function verdictOf(stats, peers, warnings) {
+  const [kind, sync] = peers.length ? syncVerdictOf(peers) : ['good', 'no peers'];
+  const message = warnings ? `${pluralize(warnings, 'warning')} · ${sync}` : sync;
   if (stats.get('notReadyBecause')) {
-    return [stats.get('stalled') === 'no' && kind !== 'warn' ? 'plain' : 'warn', `Not ready · ${message}`];
+    return [stats.get('stalled') === 'no' && kind !== 'warn' && !warnings ? 'plain' : 'warn', `Not ready · ${message}`];
   }
   if (stats.get('incompleteBecause')) return ['warn', `Map may be incomplete · ${message}`];
+  if (warnings) return ['warn', message];
   return [kind, peers.length ? message : `Ready · ${message}`];
 }
 
-function showWarnings(warnings) {
-  byId('warnings').hidden = !warnings.length;
-  syncChildren(byId('warnings'), warnings, (text) => text, (text) => html('p', {}, `Warning: ${text}`));
+/** Shows each text after a label, in a notice of its own with the class `kind`, inside the element with this ID. */
+function showNoticeList(id, label, kind, texts) {
+  syncChildren(byId(id), texts, (text) => text,
+    (text) => html('p', { class: `notice ${kind}` }, html('strong', {}, `${label}:`), ` ${text}`));
 }
 
 /** Shows `text` after a label in the notice with this ID, or hides the notice if there is no text. */
@@ -85,10 +97,8 @@ function showError(error) {
   announce(message);
   document.title = `${message} · Gossipcar`;
   document.body.classList.add('disconnected');
-  if (wantsToken) {
-    showTokenForm();
-    stopWatching();
-  }
+  stopWatching(); // the stream may be dead without having ended
+  if (wantsToken) showTokenForm();
 }
 
 /** Stops refreshing and watching while the browser tab is hidden, and resumes when the tab is visible again. */

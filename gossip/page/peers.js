@@ -64,10 +64,12 @@ function syncVerdictOf(peers) {
   if (!all) return ['plain', inState(peers, 'leaving') ? 'All peers are stopping' : 'All peers have stopped'];
   if (same === peers.length) return ['good', all === 1 ? 'The peer is in sync' : `All ${count(all)} peers in sync`];
   const counted = (state, words = STATES[state].words) => (inState(peers, state) ? [`${count(inState(peers, state))} ${words}`] : []);
-  const problems = [...counted('other'), ...counted('silent', 'without an answer')];
   const parts = [
     `${same === all ? '' : `${count(same)} of `}${pluralize(all, 'peer')} in sync`,
-    ...(problems.length || same === all ? problems : ['none out of sync']),
+    ...counted('other'),
+    ...counted('silent', 'without an answer'),
+    ...counted('starting'),
+    ...counted('unknown'),
     ...counted('leaving'),
     ...counted('left'),
   ];

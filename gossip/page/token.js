@@ -1,16 +1,19 @@
 'use strict';
 // Signing in and out, for a node that requires an access token.
 
+/** Whether the page has shown the node's data since it was loaded. */
+let hasShownData = false;
+
 function showSignedIn() {
+  hasShownData = true;
   byId('token-form').hidden = true;
   byId('token').value = '';
-  byId('sign-out').hidden = !token.value;
 }
 
 /** Shows the form for the token, and why the last token was wrong, if there was one. */
 function showTokenForm() {
+  if (hasShownData) return location.reload(); // the access was revoked, so the keys and values must leave the page
   byId('token-form').hidden = false;
-  byId('sign-out').hidden = true;
   const problem = token.isMalformed
     ? 'A token has only ASCII characters and no spaces. Look for curly quotes or invisible characters.'
     : 'Enter one of the lines in the node\'s CLIENT_TOKEN_FILE.';

@@ -8,40 +8,50 @@ const USAGE_ROWS = 10;
 /** Fraction of the limit for values from which the node warns. */
 const NEAR_LIMIT = 0.8;
 
-/** Fraction by which the map's keys or bytes may change before a measurement is marked as outdated. */
+/** Fraction by which the map's keys or bytes may change, or be evicted, before a measurement is marked as outdated. */
 const MAX_DRIFT = 0.1;
+
+/** Seconds after which any change marks a measurement as outdated, because keys can replace others at equal totals. */
+const MAX_AGE_SECONDS = 60;
 
 const measurement = {
   isRunning: false,
-  /** The node's statistics just before the last measurement; null before the first, and after a failure. */
+  /** The node's statistics just before the last walk that the page has asked for; null if the next one is due. */
   stats: null,
   hasFailed: false,
 };
 
-/** Measures a map that was empty or not measured so far. Otherwise, shows whether the measurement is outdated. */
+/** Measures a map that was empty or not measured at this process so far. Otherwise, shows whether the measurement is outdated. */
 function refreshUsage(stats) {
-  if (measurement.isRunning || measurement.hasFailed) return;
+  if (measurement.isRunning) return;
   const before = measurement.stats;
-  const hasDrifted = (name) => Math.abs(stats.get(name) - before.get(name)) > MAX_DRIFT * before.get(name);
-  if (!before || (before.get('entries') === '0' && hasDrifted('entries'))) {
+  if (!before || before.get('origin') !== stats.get('origin') || (before.get('entries') === '0' && stats.get('entries') !== '0')) {
     if (!stats.get('notReadyBecause')) measureUsage();
-  } else {
-    showOutdated(before.get('entries') !== '0' && ['entries', 'bytes'].some(hasDrifted));
+  } else if (!measurement.hasFailed) {
+    showOutdated(before.get('entries') !== '0' && hasMapChanged(before, stats));
   }
+}
+
+function hasMapChanged(before, now) {
+  const change = (name) => Math.abs(now.get(name) - before.get(name));
+  // A full map keeps its size and its number of keys, while new keys displace the old ones.
+  return Math.max(change('entries'), change('nEvictions')) > MAX_DRIFT * before.get('entries')
+    || change('bytes') > MAX_DRIFT * before.get('bytes')
+    || (change('upTimeSecs') > MAX_AGE_SECONDS && now.get('fingerprint') !== before.get('fingerprint'));
 }
 
 async function measureUsage() {
   if (measurement.isRunning) return;
-  Object.assign(measurement, { isRunning: true, hasFailed: false });
+  Object.assign(measurement, { isRunning: true, stats: null, hasFailed: false });
   setText(byId('usage-state'), 'measuring …');
   try {
     measurement.stats = await fetchStats();
     showUsage(JSON.parse(await fetchText('/usage', {}, undefined, USAGE_TIMEOUT_MS)));
     showOutdated(false);
   } catch (error) {
-    // A walk that has timed out is not repeated unasked, because it would load a node that is already slow.
-    Object.assign(measurement, { stats: null, hasFailed: true });
-    setText(byId('usage-state'), `can't measure the map: ${error.message}`);
+    // A walk that has failed is not repeated unasked, because it would load a node that is already slow.
+    measurement.hasFailed = true;
+    setText(byId('usage-state'), `can't measure the map: ${error.message} (at ${time(nodeTime())} UTC)`);
   }
   measurement.isRunning = false;
 }

@@ -20,6 +20,11 @@ const listings = performance.getEntriesByType('resource').filter(({ name }) => n
 return listings.reduce((sum, { decodedBodySize }) => sum + decodedBodySize, 0);
 """
 
+SET_HIDDEN = """
+Object.defineProperty(document, 'hidden', { value: arguments[0], configurable: true });
+document.dispatchEvent(new Event('visibilitychange'));
+"""
+
 
 def open_row(browser: Browser, node: FakeNode) -> None:
     """Opens the page, and the row of its only key."""
@@ -184,3 +189,63 @@ def test_row_has_a_marker_and_its_hex_dump_keeps_its_lines_on_a_phone(browser: B
         return new Set([...range.getClientRects()].map(({ top }) => top)).size"""
     assert browser.run(lines) == len(browser.texts("#key-rows pre")[1].splitlines()) == 4
     assert browser.run("return document.documentElement.scrollWidth") <= 360
+
+
+def test_prefix_filters_the_live_changes(browser: Browser, node: FakeNode) -> None:
+    browser.open(node.url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    node.store.put(b"earlier", b"v")
+    browser.wait_for_text("#change-rows", "earlier")
+    browser.element("#search").send_keys("app:")
+    browser.wait_for_text("#found", "no keys")
+    for key in b"app:x", *(b"other:%d" % number for number in range(150)), b"app:y":
+        node.store.put(key, b"v")
+    browser.wait_for_text("#change-rows", "app:y")
+    assert browser.texts("#change-rows .key") == ["app:y", "app:x"]
+    assert browser.text("#changes-state") == "2 changes so far with this prefix"
+
+
+def test_changes_of_a_quiet_node_are_not_lost_while_the_tab_is_hidden(browser: Browser, node: FakeNode) -> None:
+    def set_hidden(is_hidden: bool) -> None:
+        browser.run(SET_HIDDEN, is_hidden)
+
+    browser.open(node.url)
+    browser.wait_for_text("#changes-state", "no changes yet")
+    set_hidden(True)
+    browser.wait_for_text("#changes-state", "not connected")
+    node.store.put(b"kept", b"v")
+    node.store.put(b"brief", b"v")
+    node.store.delete([b"brief"])
+    set_hidden(False)
+    browser.wait(lambda: browser.texts("#change-rows .key") == ["brief", "kept"], "the changes")
+    assert browser.texts("#change-rows .kind") == ["removed", "put"]
+
+
+def test_open_value_keeps_its_scroll_position_and_focus_when_it_changes(browser: Browser, node: FakeNode) -> None:
+    def write(last: bytes) -> None:
+        fields = {b"field %03d" % number: b"some value" for number in range(299)} | {b"last": last}
+        node.store.write(b"cart", Fields.of(fields).encoded, VOLATILE_LRU.make_attributes(0, HASH))
+
+    value = "document.querySelectorAll('#key-rows pre')[1]"
+    write(b"old")
+    open_row(browser, node)
+    position = browser.run(f"{value}.focus(); {value}.scrollTop = 1e6; return {value}.scrollTop")
+    assert position > 500
+    write(b"new")
+    browser.wait(lambda: '"last": "new"' in "".join(browser.texts("#key-rows pre")), "the new value")
+    assert browser.run(f"return [{value}.scrollTop, document.activeElement === {value}]") == [position, True]
+
+
+def test_search_without_a_match_points_out_wildcards_and_spaces(browser: Browser, node: FakeNode) -> None:
+    node.store.put(b"user:1", b"v")
+    node.store.put(b"*star", b"v")
+    browser.open(node.url)
+    for prefix, found in (
+        ("user:*", "no keys; a prefix has no wildcards, so leave out the *"),
+        (" user:1 ", "no keys; the prefix begins or ends with a space"),
+        ("*", "1 key"),
+        ("users", "no keys"),
+    ):
+        browser.element("#search").clear()
+        browser.element("#search").send_keys(prefix)
+        browser.wait(lambda found=found: browser.text("#found") == found, found)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.resources import files
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -25,7 +26,7 @@ AXE_RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "best-practice"]
 VERDICTS = {
     0: "Ready · no peers",
     3: "2 of 3 peers in sync, 1 different",
-    50: "48 of 51 peers in sync, 1 different, 2 without an answer, 1 stopping",
+    50: "1 warning · 48 of 51 peers in sync, 1 different, 2 without an answer, 1 stopping",
 }
 
 
@@ -99,7 +100,11 @@ def test_current_problems_are_marked_and_past_ones_dated(browser: Browser, node:
         "travelSecsP99": "inf",
     }
     browser.open(node.url)
-    browser.wait_for_text("#verdict", "Ready · no peers")
+    browser.wait_for_text("#verdict.warn", "2 warnings · no peers")
+    assert browser.texts("#warnings p") == [
+        "Warning: writes with too few acks: 4 so far (redis; last just now). The doctor has the remedy",
+        Like("Warning: refused commands: 8 so far (redis lpush, ..."),
+    ]
     assert browser.texts(".problem dd") == [
         "4 so far (redis; last just now)",
         "8 so far (redis lpush, redis zpopmin, redis xadd, …; last 15 min ago)",
@@ -166,6 +171,46 @@ def test_usage_follows_an_empty_map_and_then_says_that_it_is_outdated(browser: B
     browser.element("#measure").click()
     browser.wait_for_text("#usage-state", "4 B in 2 keys")
     assert "Outdated" not in browser.text(".usage")
+    node.stats |= {"upTimeSecs": 93784 + 61, "fingerprint": "0123456789abcdef"}  # other keys of the same size
+    browser.wait_for_text(".usage", "Outdated: the map has changed since.")
+
+
+def test_usage_is_measured_again_when_the_node_is_back(browser: Browser, node: FakeNode) -> None:
+    browser.open(node.url)
+    browser.wait_for_text("#usage-state", "this node has no keys")
+    node.failing_paths = {"/stats", "/peers", "/usage"}
+    browser.element("#measure").click()
+    browser.wait_for_text("#usage-state", "can't measure the map: the node is busy")
+    node.store.put(b"a", b"1")
+    node.failing_paths = set()
+    browser.wait_for_text("#usage-state", "2 B in 1 key")
+
+
+def test_failed_walk_is_repeated_only_for_a_restarted_node(browser: Browser, node: FakeNode) -> None:
+    node.failing_paths = {"/usage"}
+    browser.open(node.url)
+    browser.wait_for_text("#usage-state", "can't measure the map: the node is busy")
+    node.failing_paths = set()
+    node.stats["name"] = "refreshed"
+    browser.wait_for_text("h1", "refreshed")
+    assert browser.text("#usage-state").startswith("can't measure the map")
+    node.stats["origin"] = "000000000000beef"
+    browser.wait_for_text("#usage-state", "this node has no keys")
+
+
+def test_usage_columns_keep_apart_on_a_phone(browser: Browser, node: FakeNode) -> None:
+    for number in range(19):
+        node.store.put(b"generated:monthly:reports:%d" % number, bytes(307_000))
+    browser.set_display(360, 740)
+    browser.open(node.url)
+    browser.wait(lambda: browser.texts("#prefix-rows td") == ["19", "5.56 MiB", "100 %"], "the prefix")
+    boxes = browser.run("""return [...document.querySelectorAll('#prefix-rows td')].map((cell) => {
+        const range = new Range();
+        range.selectNodeContents(cell);
+        return range.getBoundingClientRect();
+    })""")
+    assert min(right["left"] - left["right"] for left, right in pairwise(boxes)) >= 10
+    assert browser.run("return document.documentElement.scrollWidth") <= 360
 
 
 @pytest.mark.parametrize(
@@ -175,8 +220,10 @@ def test_usage_follows_an_empty_map_and_then_says_that_it_is_outdated(browser: B
         ({"notReadyBecause": "DNS fails", "stalled": "yes"}, ["in sync"], "Not ready · The peer is in sync", "warn"),
         ({"incompleteBecause": "no copy"}, ["in sync"] * 2, "Map may be incomplete · All 2 peers in sync", "warn"),
         ({}, ["in sync", "leaving"], "1 peer in sync, 1 stopping", "good"),
+        ({}, ["unknown"], "0 of 1 peer in sync, 1 not known yet", "plain"),
+        ({"nearLimits": "connections:0.9"}, ["in sync"], "1 warning · The peer is in sync", "warn"),
     ],
-    ids=["starting", "stalled", "incomplete", "stopping peer"],
+    ids=["starting", "stalled", "incomplete", "stopping peer", "new peer", "near a limit"],
 )
 def test_header_tells_more_than_the_peers_in_sync(
     browser: Browser, node: FakeNode, stats: dict[str, str], states: list[str], verdict: str, severity: str
@@ -234,7 +281,7 @@ def test_peers_that_are_starting_or_not_compared_yet_are_no_problem(browser: Bro
     node.peers = [peer(1), peer(2, syncState="starting"), peer(3, syncState="unknown", syncSinceSecs=None)]
     node.unpicked_addresses = ["10.0.0.77:46747"]
     browser.open(node.url)
-    browser.wait_for_text("#verdict", "1 of 4 peers in sync, none out of sync")
+    browser.wait_for_text("#verdict", "1 of 4 peers in sync, 1 starting, 2 not known yet")
     assert browser.element("#verdict").get_attribute("class") == "verdict good"
     assert browser.texts("#peer-rows td:nth-child(2)")[1:] == ["starting", "not known yet", "not known yet"]
     assert browser.console() == []

@@ -100,19 +100,6 @@ def test_renewed_key_shows_its_new_ttl(browser: Browser, nodes: list[RunningNode
     requests.delete(f"{nodes[0].url}/map?k=flag&k=online&wait=all", timeout=5)
 
 
-def test_search_leaves_the_live_changes_alone(browser: Browser, nodes: list[RunningNode]) -> None:
-    put(nodes[0], {"land": "0"})  # it leaves the list when the search has taken effect
-    browser.open(nodes[0].url)
-    browser.wait_for_text("#changes-state", "no changes yet")
-    browser.wait_for_text("#found", "1 key")
-    browser.element("#search").send_keys("sea")
-    browser.wait_for_text("#found", "no keys")
-    put(nodes[1], {"river": "1", "sea": "2"})
-    browser.wait(lambda: sorted(browser.texts("#change-rows .key")) == ["river", "sea"], "both changes")
-    assert browser.texts("#key-rows .key") == ["sea"]
-    requests.delete(f"{nodes[1].url}/map?k=land&k=river&k=sea&wait=all", timeout=5)
-
-
 def test_hidden_page_stops_watching_and_catches_up_later(browser: Browser, nodes: list[RunningNode]) -> None:
     node = nodes[3]
     browser.open(node.url)
@@ -180,7 +167,7 @@ def test_many_keys_are_paged_and_searched(browser: Browser, is_full_run: bool) -
         assert not browser.element("#more").is_displayed()
         put(node, {"user/1": "no match", "user/99995x": "match"})
         browser.wait_for_text("#found", "11 keys")
-        assert browser.texts("#change-rows .key") == ["user/99995x", "user/1"]
+        assert browser.texts("#change-rows .key") == ["user/99995x"]
         assert browser.console() == []
 
 

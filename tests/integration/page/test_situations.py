@@ -171,7 +171,7 @@ NOT_REACHABLE, STOPPED = "peer not reachable", "peer has stopped"
 
 SITUATIONS: dict[str, tuple[Callable[[Pods], None], list[str], Truth]] = {
     "healthy": (healthy, [], Truth("All 2 peers in sync")),
-    "starting": (starting, [], Truth("2 of 3 peers in sync, none out of sync")),
+    "starting": (starting, [], Truth("2 of 3 peers in sync, 1 not known yet")),
     "just after a rollout": (
         just_after_a_rollout, [], Truth("2 peers in sync, 3 stopped", (), (1, 2, 3), STOPPED)
     ),
@@ -186,7 +186,9 @@ SITUATIONS: dict[str, tuple[Callable[[Pods], None], list[str], Truth]] = {
     "full cache": (crawled, [SMALL, "--cache-prefixes=cache/"], Truth("All 2 peers in sync")),
     "spared session": (lambda pods: crawled(pods, "session:8f3a"), [SMALL], Truth("All 2 peers in sync")),
     "full map without prefixes": (crawled, [SMALL], Truth("All 2 peers in sync")),
-    "evicted sessions": (crowded, [SMALL], Truth("All 2 peers in sync", warning="the full map has evicted")),
+    "evicted sessions": (
+        crowded, [SMALL], Truth("1 warning · All 2 peers in sync", warning="the full map has evicted")
+    ),
 }  # fmt: skip
 
 
@@ -230,14 +232,15 @@ def test_all_reports_tell_the_truth(situation: str, browser: Browser, stack: Exi
         if truth.last_word or not OVERLOAD.search(node.log):
             assert words[-1:] == [truth.last_word] * bool(truth.last_word)
         allowed = {NOT_REACHABLE, "exchange failed"} if failing or situation == "back" else set()
+        allowed |= {"sessions are at risk"} if truth.warning else set()  # until the situation deletes them
         dropped = {"the map is full, so it drops cached values and sessions"} if truth.warning else set()
         assert warnings_of(node) - allowed == dropped
 
     def check_page() -> None:
         assert browser.text("#verdict") == truth.verdict
-        assert ("warn" in browser.element("#verdict").get_attribute("class")) == bool(failing)
+        assert ("warn" in browser.element("#verdict").get_attribute("class")) != is_healthy
         assert browser.texts(".facts .problem dt") == ["Problems with peers"] * bool(failing)
-        notices = "".join(browser.texts("main .notice:not([hidden]), body > .notice:not([hidden])"))
+        notices = "".join(browser.texts(".notice:not([hidden], .plain)"))
         assert notices.startswith(f"Warning: {truth.warning}") if truth.warning else notices == ""
 
     def check_doctor() -> None:

@@ -68,3 +68,22 @@ def test_signing_out_removes_the_token_and_the_keys(browser: Browser) -> None:
     browser.wait(lambda: browser.texts("#verdict") == ["This node requires a token"], "the form")
     assert browser.texts("#key-rows li") == []
     assert not browser.element("#sign-out").is_displayed()
+
+
+def test_token_too_long_for_a_header_is_called_wrong(browser: Browser) -> None:
+    browser.run("document.getElementById('token').value = 'x'.repeat(20000)")
+    browser.element("#token").send_keys("\n")
+    browser.wait_for_text("#verdict", "Wrong token")
+    browser.driver.refresh()
+    browser.wait_for_text("#token-form", "Wrong token.")
+    sign_in(browser)
+
+
+def test_revoked_token_removes_the_values_and_can_be_signed_out(browser: Browser, node: FakeNode) -> None:
+    sign_in(browser)
+    node.token = "barley"
+    browser.wait(lambda: browser.texts("#verdict") == ["Wrong token"], "the refusal")
+    assert "some value" not in browser.texts("main")[0]
+    assert browser.element("#token-form").is_displayed()
+    browser.element("#sign-out").click()
+    browser.wait(lambda: browser.texts("#verdict") == ["This node requires a token"], "the form")
