@@ -17,9 +17,10 @@ Invariants:
 
 - Sampled: counting each change would cost a write a tenth of its CPU. So a value is counted with a probability that
   grows with its size, and stands for the values that are not. A kind of 10 % of the map is then off by about 0.5 %.
+  Session keys with `sess` and no TTL, such as Rails', are all counted, so that even one of them earns a reserve.
 - Symmetric: an entry's kinds and weight follow from its key and from the entry alone, so its removal undoes its count.
-- Bounded: a full map has at most about `SAMPLES_WITHOUT_TTL` counted values, and only their kinds, and the kinds
-  with recent evictions, take memory.
+- Bounded: apart from those sessions, a full map has at most about `SAMPLES_WITHOUT_TTL` counted values. Only the kinds
+  of counted values, and the kinds with recent evictions, take memory.
 """
 
 import math
@@ -32,6 +33,7 @@ from gossip.store.counters.pn_counter import client_key
 from gossip.store.entries.attributes import is_kept
 from gossip.store.entries.entry import INTERNAL, Entry, entry_size
 from gossip.store.entries.revisions import may_be_anchor
+from gossip.store.keys.sessions import is_session_key
 from gossip.store.table import Table
 
 LARGE_SHARE = 1 / 8
@@ -39,7 +41,7 @@ LARGE_SHARE = 1 / 8
 
 SAMPLES, SAMPLES_WITHOUT_TTL = 4_096, 32_768
 """A value is always counted if it takes 1/`SAMPLES` of the map, or 1/`SAMPLES_WITHOUT_TTL` if it has no TTL. The second
-number is greater, so that a few sessions without a TTL already earn a reserve."""
+number is greater, so that a few values without a TTL already earn a reserve."""
 
 COUNTER_TTL = 2**60
 """Stands for the TTL of a counter that began without one. Its entries have no timestamp from which to measure it."""
@@ -150,11 +152,13 @@ class Kinds:
         size = len(key) + length + len(entry.attributes)
         # `_weight` is inlined here as far as most values get, because each write runs this twice at each node.
         draw = crc32(key) % self._sample_bytes[expiry > 0]
-        if draw >= size and draw >= self.min_value_bytes:
+        is_always_counted = not expiry and key.find(b"sess") >= 0 and is_session_key(key)  # `find` is the fast filter
+        if draw >= size and draw >= self.min_value_bytes and not is_always_counted:
             return None
+        weight = max(size, self.min_value_bytes) if is_always_counted else self._weight(key, size, expiry)
         is_kept_value = expiry > 0 and not used and is_kept(entry.attributes)
         broad = broad_kind(length, ttl_of(key, entry, expiry), is_fixed=not (used or is_kept_value))
-        return broad, self._weight(key, size, expiry), is_kept_value
+        return broad, weight, is_kept_value
 
     def replace(self, key: bytes, old: Sample | None, new: Sample | None) -> None:
         """Counts a change of the key's value."""

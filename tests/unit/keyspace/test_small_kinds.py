@@ -313,6 +313,17 @@ def test_reserve_grows_with_what_the_other_kinds_hold(other_bytes, pages):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("session", range(3))
+def test_one_session_without_a_ttl_earns_a_reserve_in_a_large_map(session):
+    """Rails' sessions have no TTL. In this map, a sample has only one in five values of their size."""
+    with Pod(Cluster(1, StoreLimits(store_bytes=32_000_000)).first) as pod:
+        write(pod, f"_session_id:{session}", 1, value="s" * 200)
+        for size, count in ((500_000, 64), (20_000, 30)):
+            write(pod, f"page:{size}:{{}}", count, value="v" * size)
+        assert write(pod, "_session_id:new:{}", 120, value="s" * 200) == 120
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", ["protected", "allkeys-lru"])
 def test_other_settings_have_no_reserve(setting):
     with new_pod(**SETTINGS[setting]) as pod:
