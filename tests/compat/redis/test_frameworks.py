@@ -162,9 +162,14 @@ def turn_over_laravel(node: RunningNode, cache_settings: str, *seconds: str) -> 
     return subprocess.check_output(command, text=True, timeout=60).splitlines()
 
 
-def test_laravel_keeps_sessions_locks_and_rate_limits_without_a_setting() -> None:
-    with small_node() as node:
+@pytest.mark.parametrize("prefix", ["laravel_cache_", ""], ids=["default prefix", "empty prefix of Laravel 11"])
+def test_laravel_keeps_sessions_locks_and_rate_limits_without_a_setting(
+    monkeypatch: pytest.MonkeyPatch, prefix: str
+) -> None:
+    monkeypatch.setenv("CACHE_PREFIX", prefix)
+    with small_node() as node, connected(node.redis_port) as redis:
         after_eviction, _ = turn_over_laravel(node, "", "600")
+        assert len(redis.ask("KEYS", "laravel_database_" + "[A-Za-z0-9]" * 40)) == (0 if prefix else 1)
     assert after_eviction == '{"pages":[false,true],"session":"ann","locked":true,"attempts":"1"}'
 
 

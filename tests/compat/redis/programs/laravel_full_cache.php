@@ -1,7 +1,7 @@
 <?php
 // Turns Laravel's cache over, then flushes it, and prints what is left after each step.
 // The arguments are the Redis port, lines for config/cache.php, and the pages' TTL if they have one.
-// The connections and prefixes are those of a new application.
+// The connections and prefixes are those of a new application, and CACHE_PREFIX replaces the cache's prefix.
 
 use Illuminate\Support\Facades\{Cache, Facade, RateLimiter, Session};
 
@@ -9,7 +9,8 @@ require "Illuminate/autoload.php"; // of Debian's package php-laravel-framework
 
 $server = ["host" => "127.0.0.1", "port" => $argv[1]];
 $store = ["driver" => "redis", "connection" => "cache", "lock_connection" => "default"];
-$cache = ["default" => "redis", "prefix" => "laravel_cache_", "stores" => ["redis" => $store]];
+$prefix = getenv()["CACHE_PREFIX"] ?? "laravel_cache_";
+$cache = ["default" => "redis", "prefix" => $prefix, "stores" => ["redis" => $store]];
 $redis = ["default" => $server, "cache" => $server + ["database" => 1], "options" => ["prefix" => "laravel_database_"]];
 $documented = eval("return [$argv[2]];");
 $app = new Illuminate\Foundation\Application(__DIR__);
