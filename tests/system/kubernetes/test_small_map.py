@@ -37,8 +37,11 @@ connections = [HTTPConnection("localhost", timeout=60) for _ in range(490)]
 for connection in connections:
     connection.request("GET", "/map/a/000000000")
     connection.getresponse().read()
-subprocess.run(["gossipcar", "doctor"], check=True)
+report = subprocess.run(["gossipcar", "doctor"], stdout=subprocess.PIPE, text=True).stdout
+assert " usage: " in report, report
+assert {line.split()[1] for line in report.splitlines() if line.startswith("wrong")} <= {"refused:"}, report
 """
+"""The doctor has only one error: for a minute, it reports the write that has ended `FILL`."""
 
 
 def memory_of(pod):
