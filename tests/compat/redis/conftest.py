@@ -1,22 +1,16 @@
-"""A lone node, three nodes with default settings, and Redis itself.
+"""A lone node, three nodes with default settings, and Redis itself. `tests/compat/target.py` can replace the three."""
 
-`REDIS_TEST_TARGET` replaces the three nodes. With the path of another checkout, they run its code. With `redis`, one
-Redis server stands in for all three: a test that fails then expects something that Redis does not do.
-"""
-
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests.compat.target import TARGET
 from tests.support.cluster import cluster
 from tests.support.gate import Gate
-from tests.support.nodes import ROOT, RunningNode
+from tests.support.nodes import RunningNode
 from tests.support.programs import redis_server
 from tests.support.resp import Servers
-
-TARGET = os.environ.get("REDIS_TEST_TARGET", str(ROOT))
 
 
 @pytest.fixture(scope="module")
@@ -24,14 +18,6 @@ def node() -> Iterator[RunningNode]:
     with RunningNode("--redis-port=0") as running:
         yield running
         assert "Traceback" not in running.log
-
-
-@pytest.fixture(scope="session")
-def checkout() -> Path:
-    """The checkout whose code the nodes run: this repository, or the path in `REDIS_TEST_TARGET`."""
-    if TARGET == "redis":
-        pytest.skip("Redis can't stand in for the nodes in this test")
-    return Path(TARGET)
 
 
 @pytest.fixture(scope="module")
