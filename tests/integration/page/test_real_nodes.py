@@ -21,7 +21,9 @@ window.setTimeout = (act, milliseconds, ...more) => (milliseconds >= 1000 ? 0 : 
 
 @pytest.fixture(scope="module")
 def nodes() -> Iterator[list[RunningNode]]:
-    flags = [[f"--my-pod-name=pod-{number}", "--max-watchers=1", "--gossip-interval=0.2"] for number in range(4)]
+    """Four nodes. The last two admit one watcher, so their own page makes them warn of that limit."""
+    limits = [], [], ["--max-watchers=1"], ["--max-watchers=1"]
+    flags = [[f"--my-pod-name=pod-{number}", "--gossip-interval=0.2", *limit] for number, limit in enumerate(limits)]
     with cluster(flags) as nodes:
         yield nodes
         assert not any("Traceback" in node.log for node in nodes)
@@ -34,6 +36,7 @@ def put(node: RunningNode, values: dict[str, str]) -> None:
 
 def test_page_shows_three_peers_in_sync(browser: Browser, nodes: list[RunningNode]) -> None:
     browser.open(nodes[0].url)
+    browser.wait_for_text("#changes-state", "no changes yet")
     browser.wait(lambda: browser.text("#verdict") == "All 3 peers in sync", "peers in sync", 20)
     browser.wait_for_text("#found", "no keys")
     assert browser.text("h1") == "pod-0"
