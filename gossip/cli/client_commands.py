@@ -385,7 +385,7 @@ def _add_wait(command: ArgumentParser) -> None:
     command.add_argument(
         "--wait", metavar="N|majority|all", type=peer_count, help="return when this many peers have acked the write"
     )
-    command.add_argument("--timeout", metavar="SECONDS", type=duration, help="time limit for --wait, 1 by default")
+    command.add_argument("--timeout", metavar="SECONDS", type=duration, help="time limit for --wait, 0.75 by default")
 
 
 def utf8(argument: str) -> str:

@@ -267,6 +267,7 @@ def test_token_file_gives_the_token(content: str, tmp_path: Path) -> None:
     ("command", "excerpts"),
     [
         (["get"], ["usage: gossipcar.py get [-h] [--url URL] [--token-file FILE] [--json]", "0 done; 1 no key has"]),
+        (["put"], ["--timeout SECONDS time limit for --wait, 0.75 by default"]),
         (["doctor"], ["Exit status: 0 nothing is wrong; 1 a check", "--client-port"]),
         (["demo"], ["Type help and Enter"]),
     ],
