@@ -29,6 +29,8 @@ Invariants:
   Nodes that join at the same time may not find each other, so their peers name them to each other.
   Any client of the peer port can pose as a node, so introductions stop at `MAX_INTRODUCED` unlisted addresses, and each
   process is introduced only once, unless it joins again.
+- Late listing: DNS may list a short-lived pod only after it has gone. So an address whose node has left within
+  `DNS_LAG_SECONDS` returns as dead, and delays no write. A new node there revives the address when it joins.
 - Address reuse: Kubernetes gives the IP address of a deleted pod to another pod, maybe of another cluster. So an
   unlisted address is tied to one node ID. After `VERIFY_SECONDS` without an answer, its identity is probed before any
   data is sent there (`needs_identity_check`). If another node answers, the address is removed.
@@ -130,8 +132,8 @@ class Membership:
         self._removed: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
         """The last records of removed peers that may be behind a network partition, and so still count for
         majorities."""
-        self._logged_as_down: BoundedDict[Address, bool] = BoundedDict(_MAX_REMEMBERED_NODES)
-        """The removed addresses whose last log line says that they are failing or have left."""
+        self._logged_as_down: BoundedDict[Address, Member] = BoundedDict(_MAX_REMEMBERED_NODES)
+        """The last records of the removed addresses whose last log line says that they are failing or have left."""
         self._vanished_peer_may_run_until = self._leaving_peer_may_run_until = -math.inf
         """The monotonic times until which a peer that no longer counts may still run."""
         self._is_isolated = False
@@ -419,10 +421,8 @@ class Membership:
         listed, now = self._discover(), self._now()
         has_changed = listed != self._last_view.listed
         if has_changed:
-            new = Member(is_younger=self._last_view.includes_self)
-            found = {address: self._peers.get(address, new)._replace(unlisted_since=None) for address in listed}
-            for address in (found.keys() & self._removed.keys()) - self._peers.keys():
-                found[address] = new._replace(fault=self._removed[address].fault)  # it is failing until it answers
+            is_younger = self._last_view.includes_self
+            found = {at: self._listed_record(at, is_younger, now) for at in listed}
             others = {address: peer for address, peer in self._peers.items() if address not in found}
             for address, peer in others.items():
                 if peer.unlisted_since is None:
@@ -461,9 +461,21 @@ class Membership:
         )
         return self._view
 
+    def _listed_record(self, address: Address, is_younger: bool, now: float) -> Member:
+        """Returns the membership record of an address that discovery lists. `is_younger` applies to a new address."""
+        if peer := self._peers.get(address):
+            return peer._replace(unlisted_since=None)
+        new = Member(is_younger=is_younger)
+        if removed := self._removed.get(address):
+            return new._replace(fault=removed.fault)  # it is failing until it answers
+        last = self._logged_as_down.get(address)
+        if last and last.has_left and now - last.last_failure < DNS_LAG_SECONDS:
+            return new.failed(State.DEAD, now)  # not LEFT: a new pod at the address has to count for majorities
+        return new
+
     def _remove(self, address: Address) -> None:
         if (peer := self._peers.pop(address, None)) and health.is_logged_as_down(peer):
-            self._logged_as_down[address] = True
+            self._logged_as_down[address] = peer
 
     def _expire_removed(self, now: float, is_dns_current: bool) -> list[float]:
         """Forgets the failed peers that were dropped from the peer list, once they should no longer count in the
@@ -506,7 +518,7 @@ class Membership:
 
     def _log_transition(self, address: Address, before: Member, after: Member) -> None:
         """Logs a change of a peer's health, and when the last peer has stopped answering."""
-        was_removed_as_down = after.state is State.ALIVE and self._logged_as_down.pop(address, False)
+        was_removed_as_down = after.state is State.ALIVE and self._logged_as_down.pop(address, None) is not None
         health.log_change(address, before, after, was_removed_as_down)
         if after.state is State.ALIVE:
             self._is_isolated = False
