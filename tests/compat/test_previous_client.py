@@ -19,7 +19,8 @@ def patched_client(tmp_path):
     write_release(PREVIOUS_RELEASE, tmp_path, "gossip/client")
     page = (ROOT / "docs/operate/upgrading.md").read_text()
     commands = re.search(r"<!-- the patch for the previous client -->\n```sh\n(.*?)```", page, re.DOTALL)[1]
-    subprocess.run(["sh", "-ec", commands], cwd=tmp_path / "gossip/client", check=True)
+    twice = commands * 2  # as by a user who isn't sure about the first run
+    subprocess.run(["sh", "-ec", twice], cwd=tmp_path / "gossip/client", check=True)
     return import_client(tmp_path)
 
 
