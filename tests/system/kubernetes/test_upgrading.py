@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.release, pytest.mark.independent]
 UPGRADING = text_of("operate/upgrading")
 UPGRADE, ROLL_BACK = (re.search(f"`(helm {verb} .*?)`", UPGRADING)[1] for verb in ("upgrade", "rollback"))
 REPLACE_COMPONENTS = "\n".join(commands(UPGRADING, "cp -R"))
-(UNDO,) = (example.command for example in examples_of("operate/upgrading#roll-back"))
+UNDO = "\n".join(example.command for example in examples_of("operate/upgrading#roll-back"))
 (PUT,) = commands(FLAGS_PAGE, "put flags/beta false")
 SESSIONS = range(300)
 
