@@ -29,7 +29,7 @@ class ServerTls(NamedTuple):
     context: Callable[[], ssl.SSLContext]
     """Returns the TLS context for the next connection. Certificates may change while the node runs."""
     failed: Callable[[str, OSError], None]
-    """Gets the client's IP address and the error of each failed TLS handshake, unless its connection was closed."""
+    """Gets the client's IP address and the error of each failed TLS handshake, except after a close or a timeout."""
     is_optional: bool = False
     """Whether clients may also speak plain HTTP. A connection's first byte shows which protocol it has."""
 
@@ -105,7 +105,7 @@ class Connection:
         try:
             self._io.handshake(self._deadline)
         except OSError as error:
-            if not isinstance(error, CLOSED):  # either node may stop during a handshake
+            if not isinstance(error, (*CLOSED, TimeoutError)):  # either node may stop or hang during a handshake
                 tls.failed(self.client_ip, error)
             if not isinstance(error, ssl.SSLError):
                 raise

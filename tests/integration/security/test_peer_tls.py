@@ -362,6 +362,19 @@ def test_client_that_goes_during_a_handshake_is_no_fault_but_one_that_refuses_th
         assert "alert unknown ca" in first
 
 
+def test_client_that_falls_silent_during_a_handshake_is_no_fault(authority, tmp_path):
+    """A peer can be paused or lose its network at that moment. Its certificate has nothing to do with that."""
+    with RunningNode(HEALTH, *authority.flags()) as node:
+        with socket.create_connection(("127.0.0.1", node.peer_port), timeout=30) as silent:
+            silent.sendall(b"\x16")
+            receive_all(silent)
+        distrusting = Authority(tmp_path)
+        distrusting.issue()
+        assert not is_served(node, client_context(distrusting))
+        wait_until(lambda: "TLS failed" in node.log)
+        assert "alert unknown ca" in next(line for line in node.log.splitlines() if "TLS failed" in line)
+
+
 def test_stop_during_a_handshake_is_no_fault(authority):
     flags = endless("gossip.net.limits.Limits.handshake_seconds", "gossip.net.limits.Limits.tls_seconds")
     with (

@@ -27,4 +27,4 @@ def test_move_to_tls_and_back_keeps_sessions_and_fails_no_request(kind, tmp_path
             application.assert_each_lock_has_one_winner()
             assert install.redis("GET visits", "HGET cart a", "HLEN cart") == ["500", "1", ":2"]
             log = application.run("logs", pods[0], "-c", "gossipcar")
-            assert ("https://" in log, "TLS failed" in log) == (bool(mode), False)
+            assert ("https://" in log, [line for line in log.splitlines() if "TLS failed" in line]) == (bool(mode), [])
