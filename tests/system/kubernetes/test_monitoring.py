@@ -1,7 +1,7 @@
 """A real Prometheus, set up as the manual says, is silent in rollouts, and names the map that has a fault.
 
 Two applications share a namespace: `shop` has the block, and `blog` has the Helm chart with TLS. The alerts keep their
-real durations, so this takes about ten minutes.
+real durations, and pods with a CPU limit copy the map, so this takes up to 40 minutes on slow cores.
 """
 
 import json
