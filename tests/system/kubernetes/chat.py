@@ -93,10 +93,10 @@ def browse(number, started):
 def missed_messages(log):
     """Return what a browser did not get, although its websocket was open a second before and after others got it.
 
-    Numbers that nobody got are missed, too.
+    Numbers that nobody got are missed, too, unless no websocket was open: all browsers can be at the pod that stops.
     """
     opened, closed, first, got = {}, {}, {}, defaultdict(set)
-    turns = defaultdict(int)
+    turns, nobody_listens_at = defaultdict(int), []
     for line in log.splitlines():
         at, browser, *message = line.split()
         at, socket_name = int(at), (browser, turns[browser])
@@ -105,6 +105,8 @@ def missed_messages(log):
         elif message == ["closed"]:
             closed[socket_name] = at
             turns[browser] += 1
+            if opened.keys() <= closed.keys():
+                nobody_listens_at.append(at)
         else:
             pod, number = message
             first.setdefault((pod, int(number)), at)
@@ -117,8 +119,9 @@ def missed_messages(log):
         if since + 1000 < at < closed.get(socket_name, end) - 1000 and message not in got[socket_name]
     ]
     for pod in {pod for pod, _ in first}:
-        numbers = [number for name, number in first if name == pod]
-        missed += [("everybody", (pod, number)) for number in {*range(min(numbers), max(numbers))} - {*numbers}]
+        for before, after in itertools.pairwise(sorted(number for name, number in first if name == pod)):
+            if not any(first[pod, before] <= at <= first[pod, after] for at in nobody_listens_at):
+                missed += [("everybody", (pod, number)) for number in range(before + 1, after)]
     return missed
 
 
