@@ -47,6 +47,20 @@ def test_dead_address_is_asked_again_before_the_node_starts_without_the_map() ->
     assert case.reason_after(3600) == Like("... can't copy ... 10.0.0.2 ...")
 
 
+def test_address_of_a_node_that_has_left_is_asked_before_the_node_starts_without_the_map() -> None:
+    case = Case()
+    case.dns_lists(OWN)
+    case.peers.heard(IN_SYNC.peer._replace(joining=True), A.host)
+    assert case.peers.view().known == [A]
+    case.peers.heard(IN_SYNC.peer._replace(leaving=True), A.host)
+    assert case.peers.view().known == []
+    case.dns_lists(OWN, A)  # another pod may have the address by now
+    case.bootstrap.advance()
+    case.clock.now += 11
+    case.bootstrap.advance()
+    assert (case.bootstrap.is_ready, case.bootstrap.next_peer()) == (False, A)
+
+
 def test_addresses_that_drop_packets_get_40_seconds_from_the_return_of_dns() -> None:
     case = Case()
     assert case.reason_after(3600)
