@@ -170,12 +170,16 @@ def http_cases() -> dict[tuple[str, str], list[Case]]:
     }  # fmt: skip
 
 
-def expire(node: RunningNode, count: int) -> None:
+def expire(node: RunningNode, count: int, lead_seconds: float = 5) -> None:
     """Writes `count` values that expire in the same second, and sleeps until that second begins."""
-    second = now() // 10**6 + 40
+    start = now() / 10**6
+    second = int(start + lead_seconds)
     merge(node, plain(b"e", count, attributes=encode_attributes(second * 10**6)))
-    assert now() < second * 10**6, "too slow"
-    time.sleep(max(0.0, second - now() / 10**6))
+    end = now() / 10**6
+    if end < second:
+        time.sleep(second - end)
+    else:  # some values had expired when they arrived
+        expire(node, count, lead_seconds=2 * (end - start))
 
 
 def peer_cases() -> dict[tuple[str, str], list[Case]]:
