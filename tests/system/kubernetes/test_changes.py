@@ -114,8 +114,12 @@ def test_session_is_at_the_next_pod_during_a_rollout(cluster_script: str) -> Non
     """Writes wait for all pods. So the next request may go to any pod, also to one that has just started."""
 
     def wait_for_all(deployment: Document) -> None:
-        environ = [{"name": "WAIT", "value": "all"}, {"name": "PAUSE", "value": "0.05"}]
-        deployment["spec"]["template"]["spec"]["containers"][0]["env"] = environ
+        deployment["spec"]["template"]["spec"]["containers"][0] |= {
+            "env": [{"name": "WAIT", "value": "all"}, {"name": "PAUSE", "value": "0.05"}],
+            # Without these, the Service sends requests to an application that doesn't listen yet, or any longer.
+            "readinessProbe": {"tcpSocket": {"port": 8000}, "periodSeconds": 1, "timeoutSeconds": 5},
+            "lifecycle": {"preStop": {"sleep": {"seconds": 5}}},
+        }
 
     with Application("sessions") as application:
         application.apply(change=wait_for_all)

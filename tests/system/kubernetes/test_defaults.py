@@ -92,6 +92,7 @@ def shop(cluster_script: str, listed: str) -> Iterator[Shop]:
 
 
 @EITHER_SERVICE
+@pytest.mark.alone  # the new pod has 25 s to start and copy the map
 def test_only_pod_starts_and_keeps_its_map_through_a_rollout_and_its_deletion(shop, is_full_run):
     shop.deploy(replicas=1)
     shop.wait()

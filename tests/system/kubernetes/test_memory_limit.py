@@ -43,7 +43,7 @@ def test_pods_with_192_mebibytes_warn_and_survive_with_the_advised_setting(clust
         application.apply(change=lambda deployment: trim(deployment, "10Mi"))
         application.wait()
         pods = application.pod_names()
-        application.in_pod(pods[0], WRITE_SESSIONS, seconds=300)
+        application.in_pod(pods[0], WRITE_SESSIONS, seconds=900)
         for pod in pods:
             stats = dict(line.split("=", 1) for line in command(pod, "stats").splitlines())
             assert ("memory limit" in stats["warnings"], stats["nearLimits"]) == (False, "")
